@@ -123,7 +123,7 @@ impl State {
     }
 
     /// Connects and publishes until the connection fails.
-    async fn serve(&mut self, endpoint: &Endpoint) -> Result<std::convert::Infallible, ConnectionError> {
+    async fn serve(&mut self, endpoint: &Endpoint) -> Result<!, ConnectionError> {
         self.connected = false;
         let mut connection = Connection::connect(endpoint).await?;
         self.connected = true;

@@ -13,6 +13,7 @@ use clap::Args;
 use tokio::time::sleep;
 
 use crate::balancer::Balancer;
+use crate::clock;
 use crate::harness::{Harness, Options};
 use crate::kill::affected_rooms;
 use crate::official::{self, OfficialClient};

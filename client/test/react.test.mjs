@@ -3,8 +3,8 @@
 import { Window } from "happy-dom";
 
 const window = new Window();
-const { document, navigator } = window;
-Object.assign(globalThis, { window, document, navigator, IS_REACT_ACT_ENVIRONMENT: true });
+const { document } = window;
+Object.assign(globalThis, { window, document, IS_REACT_ACT_ENVIRONMENT: true });
 
 const { default: assert } = await import("node:assert/strict");
 const { after, test } = await import("node:test");

@@ -15,13 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, Receiver, RequestError, RotateError, SeedStatus,
-    SendError, Stream, View, inline,
-    input::Input,
-    lane::Lane,
-    link::Link,
-    pipe,
-    shared::Shared,
-    stats::{Stats, count},
+    SendError, Stream, View, inline, input::Input, lane::Lane, link::Link, pipe, shared::Shared, stats::Stats,
 };
 
 /// A cheaply cloneable handle for sending frames and requests from any thread.

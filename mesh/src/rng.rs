@@ -2,7 +2,7 @@
 //!
 //! Invariants: equal seeds give equal sequences, so a failing simulation can be repeated.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use rand_core::TryRng;
 
@@ -44,18 +44,18 @@ pub(crate) fn random_seed() -> u64 {
 }
 
 impl TryRng for SplitMix {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         // The upper 32 bits always fit in a `u32`.
         Ok(u32::try_from(self.next() >> 32).unwrap_or(0))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(self.next())
     }
 
-    fn try_fill_bytes(&mut self, dst: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, dst: &mut [u8]) -> Result<(), !> {
         for chunk in dst.chunks_mut(8) {
             let bytes = self.next().to_le_bytes();
             chunk.copy_from_slice(&bytes[..chunk.len()]);

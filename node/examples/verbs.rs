@@ -26,7 +26,7 @@ impl Handler for Verbs {
     fn on_start(&self, node: &Node) {
         let clock = node.of("/").to("clock").volatile();
         thread::spawn(move || {
-            for tick in 0.. {
+            for tick in 0..u64::MAX {
                 thread::sleep(ACK_TIMEOUT);
                 drop(clock.clone().publish("tick", &args(&json!([tick]))));
             }

@@ -81,7 +81,7 @@ pub(crate) use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, Right
 use routes::CALLS;
 pub(crate) use serve::{Balancers, serve};
 pub(crate) use tap::TAPS_MAX;
-pub(crate) use worker_port::WorkerPort;
+pub(crate) use worker_port::{PeerProbe, WorkerPort};
 
 /// The state shared by the handlers of the admin port.
 #[derive(Clone)]

@@ -59,6 +59,7 @@ use crate::{
     extensions::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
+        redis,
     },
     links,
     runtime::{self, clock, echo::Echo, time::next_tick},
@@ -136,8 +137,10 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let interrupt = signal(SignalKind::interrupt())?;
     let previous = saved_journal::LastRun::of(&config.store.dir);
     let hangup = Hangup::listen(&config)?;
+    redis::check_before_start(&config).await?;
     let Started { node, admin, worker_port, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
+    let probe = worker_port.as_ref().map(WorkerPort::probe);
     key::retired::load(&context);
     saved_journal::load(&context, &previous);
     worker_tasks::load(&context);
@@ -146,7 +149,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
     // observed.
     tokio::select! {
-        result = serve_until_shutdown(node) => result,
+        result = serve_until_shutdown(node, probe) => result,
         () = serve_admin(&context, &services, admin, worker_port) => Ok(()),
         () = heartbeat(&context) => Ok(()),
         () = repair::run(&context) => Ok(()),
@@ -173,12 +176,12 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
 }
 
 /// Joins the cluster, serves clients until shutdown is requested, then shuts down.
-async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
+async fn serve_until_shutdown(node: Node, probe: Option<api::PeerProbe>) -> anyhow::Result<()> {
     let (context, webhooks) = (node.context.clone(), node.services.webhooks.clone());
     tokio::select! {
         biased;
-        () = node.ended.cancelled() => return abort_startup(&context, node).await,
-        () = join::wait(&context, &node.listeners) => {}
+        () = node.ended.cancelled() => return abort_startup(&context, node),
+        () = join::wait(&context, &node.listeners, probe.as_ref()) => {}
         () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
     key::retired::fetch(&context).await;
@@ -207,7 +210,7 @@ async fn stop_waiting(context: &Context, node: Node) -> anyhow::Result<()> {
 
 /// Cleans up when the mesh stopped before any client was served, for example because another process already runs with
 /// this node's identity.
-async fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
+fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
     let saved = save_slots(context, node.saved_slots());
     let closed = saved.and(context.store.close().context("the store was not closed cleanly"));
     let ended = node.mesh.map_or(Ok(()), join_mesh);

@@ -358,7 +358,9 @@ pub fn run(serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
 pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
     let cli = Cli::from_arg_matches(&help::grouped(Cli::command()).get_matches()).unwrap_or_else(|error| error.exit());
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
-        Command::Serve(arguments) => return run_serve(sources::load(&arguments, overrides), serve),
+        Command::Serve(arguments) => {
+            return run_serve(sources::load(&arguments, overrides).and_then(NodeConfig::refuse_split), serve);
+        }
         Command::Start(arguments) => return run_serve(start::load(arguments, overrides), serve),
         Command::Restart(arguments) => reload::run(arguments, true),
         Command::Reload(arguments) => reload::run(arguments, false),

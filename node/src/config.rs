@@ -74,6 +74,7 @@ pub(crate) use key::{KEYS, nearest};
 pub(crate) use launch::{AdapterMode, HeldKey, Launch};
 pub use limits::Limits;
 pub use loading::{Loaded, load};
+pub(crate) use mistaken_variable::variable_meant_by;
 pub(crate) use move_sessions::MoveSessions;
 pub(crate) use namespace::RECOVERY_WINDOW;
 pub use namespace::{Access, Class, HistoryRule, Namespace, Recovery, Relay, RoomRule};

@@ -11,6 +11,7 @@
 //! | `dispatch` | Handles each command, or routes it to the shards |
 //! | `batches` | Collects the commands for each shard that they concern |
 //! | `barrier` | Decides when a link waits for the shards to apply its bulk operations |
+//! | `removals` | Keeps a link's operations behind the bulk operations that have caused them |
 //! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
 //! | `budget` | Bounds what a link has in progress |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
@@ -49,6 +50,7 @@ mod queries;
 pub(crate) mod quic;
 pub(crate) mod reach;
 pub(crate) mod readiness;
+pub(crate) mod removals;
 mod repeated;
 mod replayed;
 pub(crate) mod session;

@@ -225,6 +225,7 @@ metrics! {
     worker_operations_resent: Counter = "Operations that reached this node only because a worker resent them on a new link";
     worker_cause_waits: Counter = "Times a link paused for operations of other senders that its own node had seen";
     worker_cause_timeouts: Counter = "Times this node stopped waiting for the late operations of an instance";
+    worker_removals_settled: Counter = "Times this node closed the connections that late bulk operations would change, so that later events could go on";
     worker_causes_skipped: Counter = "Times a link went on without such operations, because their sender or a shard was late, or their link had ended";
     worker_order_cycles: Counter = "Times a shard found that the orders of two workers and their rooms contradict";
     held_bytes: Gauge = "Bytes of events held until an earlier event of the same socket has been handled";

@@ -35,7 +35,7 @@ impl Write {
 
     /// The record, if this is a message of a room.
     pub(crate) fn message(&self) -> Option<&Record> {
-        if let Write::Record(record) = self { Some(record).filter(|_| !self.is_meta()) } else { None }
+        if let Write::Record(record) = self { (!self.is_meta()).then_some(record) } else { None }
     }
 
     pub(crate) fn slot(&self) -> u16 {

@@ -52,7 +52,7 @@ fn writes_until_it_is_killed() {
     let heads = heads.unwrap();
     let begin = Instant::now();
     let mut out = std::io::stdout();
-    for n in heads.get(&1).copied().unwrap_or(0) + 1.. {
+    for n in heads.get(&1).copied().unwrap_or(0) + 1..u64::MAX {
         store
             .append(vec![Record { slot: 1, room: Bytes::from_static(b"/\0a"), n, time_ms: n, body: body(n) }])
             .unwrap();

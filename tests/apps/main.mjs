@@ -32,7 +32,7 @@ With STARLING_BIN, the command tests that binary instead of building one.`;
 const SHORT = { apps: "feathers,boardgame,yjs,nest,flask", levels: "default" };
 const DEFAULTS = { modes: "start" };
 /** The short form also runs a level that breaks its application, to show that the checks can fail. */
-const SHORT_CONTROL = { application: "feathers", mode: "start", level: "resume", faults: ["deploy"] };
+const SHORT_CONTROL = { application: "boardgame", mode: "start", level: "resume", faults: ["deploy"] };
 
 function readOptions() {
   const typed = (type, names) => names.map((name) => [name, { type }]);

@@ -29,6 +29,13 @@ test("the warning also explains errors that the file would have prevented", () =
   assert.match(stderr, WARNING);
 });
 
+test("serve refuses STARLING_CLUSTER, with which it would serve alone", () => {
+  const options = { cwd, encoding: "utf8", env: { ...process.env, STARLING_CLUSTER: "127.0.0.1" }, timeout: 30_000 };
+  const { status, stderr } = spawnSync(starling(), ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"], options);
+  assert.equal(status, 78);
+  assert.match(stderr, /STARLING_CLUSTER.*cluster\.seeds/);
+});
+
 test("serve warns first", async () => {
   const child = spawn(starling(), ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"], { cwd });
   const [line] = await once(createInterface(child.stderr), "line");

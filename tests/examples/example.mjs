@@ -91,6 +91,7 @@ export class Example {
       PATH: [dirname(starling()), dirname(process.env.EXAMPLES_PYTHON), process.env.PATH].join(delimiter),
       PORT: String(port),
       STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`,
+      STARLING_ADMIN__OPEN: "true",
       PYTHONPATH: [pathOf("target"), pathOf("../../worker/python/src")].join(delimiter),
       PYTHONDONTWRITEBYTECODE: "1",
       REDIS_URL: `redis://127.0.0.1:${spare.at(-1)}`,

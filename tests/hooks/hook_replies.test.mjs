@@ -155,6 +155,19 @@ describe("hook replies on two nodes", () => {
     assert.ok(backend.asked("event", "y").length <= 2);
   });
 
+  test("a reply with more rooms than a socket may have refuses the client or its event", async () => {
+    const rooms = range(0, 21).map(freshRoom);
+    backend.answer = () => ({ join: rooms });
+    await assert.rejects(connect(world.node.url), ({ data }) => data.code === "limit_reached");
+    backend.answer = () => ({ user: "ann", join: [...rooms.slice(1), rooms[1], "user:ann"] });
+    const socket = await connect(world.node.url);
+    mirror();
+    const told = received(socket, "told");
+    assert.equal((await ask(socket, "run", { join: rooms[0], emit: [{ event: "told" }], ack: ["joined"] })).code, "limit_reached");
+    assert.equal(told.length, 1);
+    assert.equal(await ask(socket, "run", { leave: rooms[1], join: rooms[0], ack: ["joined"] }), "joined");
+  });
+
   test("the log names the cause and the setting, and the backend's text stays in its line", async () => {
     mirror();
     const { nodes: [, node] } = world.cluster;

@@ -133,6 +133,20 @@ describe("a node with an upstream", () => {
     await eventually(async () => (await node.metric("starling_upstream_open_requests")) === 0);
   });
 
+  test("gives no visitor the connection of another", async () => {
+    const sockets = new Set();
+    for (let visitor = 0; visitor < 3; visitor++) {
+      const agent = new http.Agent({ keepAlive: true });
+      const replied = once(http.get(`${node.url}/manual`, { agent }), "response");
+      const [request, response] = await once(app, "manual");
+      sockets.add(request.socket);
+      response.end();
+      await text((await replied)[0]);
+      agent.destroy();
+    }
+    assert.equal(sockets.size, 3);
+  });
+
   test("never repeats a POST", async () => {
     await seen(node.url);
     app.once("manual", (request) => request.destroy());

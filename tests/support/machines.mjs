@@ -247,6 +247,11 @@ export class Machine {
     return this.#drop(["iifname", "oifname"], matches);
   }
 
+  /** Silently drops all packets to and from another machine, until `unblock`. @param {Machine} other */
+  cutFrom({ address }) {
+    return this.#drop(["iifname", "oifname"], [`ip saddr ${address}`, `ip daddr ${address}`]);
+  }
+
   /** Drops a random share of the UDP packets that it sends to other machines, until `unblock`. @param {number} percent */
   loseUdp(percent) {
     return this.#drop(["iifname"], [`meta l4proto udp numgen random mod 100 < ${percent}`]);

@@ -61,7 +61,7 @@ impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> ApiRespons
             // Arguments are raw JSON, which may have line breaks between its tokens.
             line.retain(|byte| !matches!(byte, b'\n' | b'\r'));
             line.push(b'\n');
-            Ok::<_, std::convert::Infallible>(line)
+            Ok::<_, !>(line)
         };
         ResponseBody::Lines(Body::from_stream(self.0.map(line)))
     }

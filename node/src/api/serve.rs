@@ -4,7 +4,7 @@
 //! - Connections are limited in number and idle ones time out, so that probes can always connect.
 //! - An error on one connection does not affect the others.
 
-use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{Router, body::Body, http::header, response::IntoResponse};
 use http_body_util::BodyExt;
@@ -136,7 +136,7 @@ async fn serve_connection(
                 let _ = &guard;
                 frame
             };
-            Ok::<_, Infallible>(response.map(|body| Body::new(body.map_frame(hold_guard))))
+            Ok::<_, !>(response.map(|body| Body::new(body.map_frame(hold_guard))))
         }
     });
     let mut http = http1::Builder::new();

@@ -5,6 +5,8 @@
 //!
 //! Invariant: the port serves nothing without TLS and the worker key, and accepts no key with more rights.
 
+mod probe;
+
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
@@ -15,11 +17,12 @@ use axum::{
 };
 use ring::hmac;
 use rustls::ServerConfig;
-use rustls_pki_types::PrivatePkcs8KeyDer;
+use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
+pub(crate) use self::probe::PeerProbe;
 use super::{
     Keys, State,
     access::bearer,
@@ -44,6 +47,7 @@ pub(crate) struct WorkerPort {
     listener: TcpListener,
     acceptor: TlsAcceptor,
     keys: Keys,
+    probe: PeerProbe,
 }
 
 impl WorkerPort {
@@ -51,11 +55,20 @@ impl WorkerPort {
     pub(crate) fn bind(config: &NodeConfig) -> anyhow::Result<Option<WorkerPort>> {
         let (Some(secret), Some(address)) = (config.secret(), config.cluster.worker_listen) else { return Ok(None) };
         let listener = dual_stack::listen(address).with_context(|| {
-            format!("cannot listen on {address} for other instances; STARLING_CLUSTER=NAME:PORT selects other ports")
+            format!(
+                "cannot listen on {address} for other instances; for several processes on one machine use --workers, \
+                 or give each instance its own cluster.mesh_listen and list all of those in STARLING_CLUSTER"
+            )
         })?;
         let held = secret.keys(Role::Worker);
         let keys = Keys::read(&[], &held).map_err(|why| anyhow!(why))?;
-        Ok(Some(WorkerPort { listener, acceptor: acceptor(&held)?, keys }))
+        let (acceptor, certificate) = acceptor(&held)?;
+        let port_offset = address.port().wrapping_sub(config.cluster.mesh_listen.port());
+        Ok(Some(WorkerPort { listener, acceptor, keys, probe: PeerProbe::new(&held, certificate, port_offset)? }))
+    }
+
+    pub(crate) fn probe(&self) -> PeerProbe {
+        self.probe.clone()
     }
 
     /// Serves the port until the future is dropped.
@@ -84,17 +97,21 @@ async fn require_key(Extract(node): Extract<Node>, request: Request, next: Next)
     ApiError::unauthorized("this port needs the worker key of STARLING_SECRET").into_response()
 }
 
-fn acceptor(keys: &[HeldKey; 2]) -> anyhow::Result<TlsAcceptor> {
+fn tag_key(key: &HeldKey) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, key.text.as_bytes())
+}
+
+fn acceptor(keys: &[HeldKey; 2]) -> anyhow::Result<(TlsAcceptor, CertificateDer<'static>)> {
     let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
     let template = rcgen::CertificateParams::new(["worker-port.starling".to_owned()])?.self_signed(&pair)?;
     let (signed, _) = template.der().split_last_chunk::<SIGNATURE_BYTES>().context("the certificate is too short")?;
-    let tag = |key: &HeldKey| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.text.as_bytes()), signed);
-    let certificate = [signed, tag(&keys[0]).as_ref(), tag(&keys[1]).as_ref()].concat();
+    let tag = |key: &HeldKey| hmac::sign(&tag_key(key), signed);
+    let certificate = CertificateDer::from([signed, tag(&keys[0]).as_ref(), tag(&keys[1]).as_ref()].concat());
     let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
-        .with_single_cert(vec![certificate.into()], PrivatePkcs8KeyDer::from(pair.serialize_der()).into())?;
+        .with_single_cert(vec![certificate.clone()], PrivatePkcs8KeyDer::from(pair.serialize_der()).into())?;
     // A resumed session would have no certificate to verify.
     config.send_tls13_tickets = 0;
-    Ok(Arc::new(config).into())
+    Ok((Arc::new(config).into(), certificate))
 }

@@ -12,7 +12,7 @@
 //! - Slots start moving as soon as the other nodes see the drain, so most are gone when the last connection closes.
 //! - Progress is logged once per second.
 
-use std::{cell::Cell, convert::Infallible, time::Duration};
+use std::{cell::Cell, time::Duration};
 
 use protocol::engine::session::CloseReason;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
@@ -148,7 +148,7 @@ async fn with_progress_log<T>(context: &Context, gone: &Cell<Option<Instant>>, w
     }
 }
 
-async fn log_progress(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
+async fn log_progress(context: &Context, gone: &Cell<Option<Instant>>) -> ! {
     let mut second = interval_at(Instant::now() + LOG_PAUSE, LOG_PAUSE);
     second.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut closed = context.shutdown.disconnected();

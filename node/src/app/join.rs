@@ -8,6 +8,7 @@
 //! - A waiting node runs no shard, so it opens no slot and starts no epoch. It passes the liveness probe.
 //! - A node that has joined never waits again.
 
+mod blocked;
 mod instance;
 mod last_size;
 mod quorum;
@@ -22,12 +23,14 @@ use std::{
 use tokio::time::sleep;
 
 use self::{
+    blocked::BlockedPeer,
     instance::Step,
     last_size::LastSize,
     quorum::{DNS_STALE_MAX, Quorum},
     turn_away::turn_away,
 };
 use crate::{
+    api::PeerProbe,
     runtime::{clock, time::next_tick},
     state::{NodeState, health::Condition, peers::Census},
 };
@@ -41,20 +44,22 @@ const WAIT_LOG: (Duration, Duration) = (Duration::from_secs(2), Duration::from_s
 const SHORTFALL_LOG: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
 /// Returns when this node may serve clients. Until then, it refuses those that connect to `listeners`.
-pub(super) async fn wait(node: &NodeState, listeners: &[TcpListener]) {
+pub(super) async fn wait(node: &NodeState, listeners: &[TcpListener], probe: Option<&PeerProbe>) {
+    let blocked = BlockedPeer::default();
     let refuse_clients = async {
         // The usual wait is so short that clients are better served late than refused.
         sleep(WAIT_LOG.0).await;
         if node.health.waiting().is_some() { turn_away(node, listeners).await } else { pending().await }
     };
     tokio::select! {
-        () = wait_for_peers(node) => {}
+        () = wait_for_peers(node, &blocked) => {}
+        () = blocked.watch(node, probe) => {}
         () = refuse_clients => {}
     }
     node.health.set(Condition::Joined, true);
 }
 
-async fn wait_for_peers(node: &NodeState) {
+async fn wait_for_peers(node: &NodeState, blocked: &BlockedPeer) {
     let (Some(mesh), settings) = (&node.mesh, node.settings().clone()) else { return };
     let (seeds, started) = (&settings.config.cluster.seeds, clock::now());
     // The rules for a DNS name rely on the ordinals of a StatefulSet.
@@ -71,15 +76,17 @@ async fn wait_for_peers(node: &NodeState) {
         if has_peer && node.health.has_serving_peer() {
             return;
         }
-        let step = settings.config.is_instance().then(|| instance::next_step(&census, now >= started + JOIN_TIMEOUT));
+        let (blocked, is_overdue) = (blocked.problem(&census), now >= started + JOIN_TIMEOUT);
+        let step = settings.config.is_instance().then(|| instance::next_step(&census, is_overdue, blocked.is_some()));
         if let Some(step) = step.filter(|step| census.configured == 0 || *step == Step::Halt) {
-            if may_serve(node, step, &census, &mut log_at) {
+            let why = [census.shortfall(), blocked].into_iter().flatten().reduce(|all, next| format!("{all}; {next}"));
+            if may_serve(node, step, why, &mut log_at) {
                 return;
             }
         } else if census.configured == 0 {
             if seeds.is_empty() || mesh.view().members.len() > 1 {
                 return;
-            } else if now >= started + JOIN_TIMEOUT {
+            } else if is_overdue {
                 let why = census.shortfall();
                 return tracing::warn!(
                     why,
@@ -102,11 +109,11 @@ async fn wait_for_peers(node: &NodeState) {
 }
 
 /// Reports the step of an instance, and returns whether that ends its wait.
-fn may_serve(node: &NodeState, step: Step, census: &Census, log_at: &mut Instant) -> bool {
-    let Some(why) = census.shortfall() else { return step == Step::Serve };
+fn may_serve(node: &NodeState, step: Step, why: Option<String>, log_at: &mut Instant) -> bool {
+    let Some(why) = why else { return step == Step::Serve };
     if step == Step::Serve {
         tracing::warn!(why, "serving without the other instances; rooms are shared with them once they are reached");
-    } else if clock::now() >= *log_at {
+    } else if clock::now() >= *log_at || (step == Step::Halt && node.health.waiting().is_none()) {
         *log_at = clock::now() + WAIT_LOG.1;
         tracing::warn!(why, "not serving clients yet");
     }

@@ -6,7 +6,7 @@
 //! | `execution`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
 //! | `input`, `output` | Its standard streams |
 //! | `environment`, `directory`, `preload` | Its variables, its directory, and the worker packages |
-//! | `env_files` | Warns about variables that its environment files set in vain |
+//! | `env_files` | Finds the variables that its environment files set in vain |
 //! | `control`, `members` | The connections on which its workers announce themselves and get requests. `control.md` specifies them |
 //! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
@@ -14,6 +14,8 @@
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
 //! | `unloaded`, `reservation` | Find the servers in which Starling has not loaded, and keep them from the port |
 //! | `adapter` | Checks and reports how its rooms are shared |
+//! | `own_processes` | Finds several processes of its own that have no adapter |
+//! | `objections` | Refuses a start that would give wrong results, unless that interrupts a service |
 //! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Chooses and reports where its history lies |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
@@ -44,7 +46,9 @@ mod group;
 mod input;
 mod local_socket;
 mod members;
+mod objections;
 mod output;
+mod own_processes;
 mod placement;
 mod ports;
 mod preload;

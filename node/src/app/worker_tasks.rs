@@ -5,7 +5,10 @@
 use std::sync::Arc;
 
 use crate::{
-    links::{absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, vetting::Vetting},
+    links::{
+        absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, removals,
+        vetting::Vetting,
+    },
     shard::{
         context::Context,
         workers::{moves::audit, recovery::journals},
@@ -25,6 +28,7 @@ pub(super) async fn run(context: &Arc<Context>) {
     tokio::join!(
         readiness::watch(context),
         absence::watch(context),
+        removals::watch(context),
         pauses::watch(context),
         hub::run(context),
         audit::run(context),

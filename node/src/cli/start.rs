@@ -25,6 +25,10 @@ pub(super) struct StartArgs {
     /// What becomes of the application's adapter [default: keep if it has one, or else replace].
     #[arg(long, value_name = "MODE")]
     adapter: Option<AdapterMode>,
+    /// The path of a second Socket.IO server whose rooms may exist separately in each process. Repeat it for more
+    /// servers.
+    #[arg(long, value_name = "PATH")]
+    local_server: Vec<String>,
     /// Store the broadcasts of this event, and send the last ones to a client that joins later. Repeat it for more
     /// events [replay.events].
     #[arg(long, value_name = "EVENT")]
@@ -67,10 +71,11 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
     if !arguments.retain.is_empty() {
         sources.flags.push(Flag { name: "--retain", path: "replay.retain", raw: Raw::List(arguments.retain) });
     }
-    let StartArgs { port, adapter, workers: processes, recover, resume, .. } = arguments;
+    let StartArgs { port, adapter, local_server: local_servers, workers: processes, recover, resume, .. } = arguments;
     let mut command = arguments.command.into_iter();
     let (program, arguments) = (command.next().unwrap_or_default(), command.collect());
-    let launch = Launch { program, arguments, processes, recover, resume, adapter, port, ..Launch::default() };
+    let launch =
+        Launch { program, arguments, processes, recover, resume, adapter, local_servers, port, ..Launch::default() };
     let [client, admin] = free_addresses()?;
     let loaded = commands::load_start(launch, [&client, &admin], &mut sources, overrides).and_then(|config| {
         place_store(&config).map_or(Ok(config), |launch| NodeConfig::load_for(Some(launch), &sources, overrides))

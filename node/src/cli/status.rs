@@ -48,12 +48,14 @@ pub(super) struct Readiness {
     peers: Option<String>,
     /// What is wrong with the application of `starling start`.
     application: Option<String>,
+    /// Why the bridge has no connection to Redis.
+    bridge: Option<String>,
 }
 
 impl Readiness {
     /// A ready node that misses no peer.
     #[cfg(test)]
-    pub(super) const READY: Readiness = Readiness { ready: true, peers: None, application: None };
+    pub(super) const READY: Readiness = Readiness { ready: true, peers: None, application: None, bridge: None };
 }
 
 /// Fetches the node's readiness and its view of the cluster.
@@ -64,7 +66,7 @@ pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterReport), Admi
     let why = |name: &str| Some(checks.clone().find(|check| check["name"] == name)?["why"].as_str()?.to_owned());
     let (peers, application) = (why("joined").or_else(|| why("peers")), why("application"));
     Ok((
-        Readiness { ready: response.status.is_success(), peers, application },
+        Readiness { ready: response.status.is_success(), peers, application, bridge: why("bridge") },
         admin_client::get(node, "/api/cluster")?,
     ))
 }
@@ -76,6 +78,7 @@ pub(super) fn problems(readiness: &Readiness, report: &ClusterReport) -> Vec<Str
         problems.push("the asked node is not ready".to_owned());
     }
     problems.extend(readiness.peers.iter().chain(&readiness.application).cloned());
+    problems.extend(readiness.bridge.iter().map(|why| format!("the bridge has no connection to Redis: {why}")));
     for member in report.members.iter().filter(|member| !member.is_healthy()) {
         problems.push(format!("{} is {}", member.node, member.state.as_str()));
     }

@@ -7,8 +7,10 @@ use super::{read_key_file, value::choice};
 /// The `[admin]` section: API keys and the Admin UI.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Admin {
-    /// Keys of the HTTP API. Without any, the API is served on loopback only, with full access for every caller.
+    /// Keys of the HTTP API. Without any, `serve` has the API on loopback only, with full access for every caller.
     pub keys: Vec<ApiKey>,
+    /// Whether `starling start` does the same, instead of generating keys.
+    pub open: bool,
     /// Whether the client port serves the Socket.IO Admin UI namespace to holders of these keys.
     pub ui: bool,
 }

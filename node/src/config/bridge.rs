@@ -8,7 +8,10 @@ use std::path::PathBuf;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use url::{Host, Url};
 
-use super::value::{Raw, Setting, choice, list, quote, text};
+use super::{
+    NodeConfig,
+    value::{Raw, Setting, choice, list, quote, text},
+};
 
 /// `[bridge]`: message exchange with external systems.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,6 +41,16 @@ pub struct Redis {
     pub commands: Commands,
     /// Channels of plain JSON messages.
     pub channels: Vec<Channel>,
+}
+
+impl NodeConfig {
+    /// Whether the bridge has only plain channels. The Socket.IO channels of their Redis may belong to another service,
+    /// so they are bridged only if a key that concerns them is set.
+    pub(crate) fn has_plain_feed(&self) -> bool {
+        let is_set = |key: &&str| self.origins.contains_key(&format!("bridge.redis.{key}"));
+        let keys = ["prefix", "mode", "namespaces", "python_channels", "commands"];
+        !self.bridge.redis.channels.is_empty() && !keys.iter().any(is_set)
+    }
 }
 
 /// `[[bridge.redis.channels]]`: a channel of messages `{"channel", "event", "data"}`.

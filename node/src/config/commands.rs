@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Without a configuration file, the node writes no file unless it has a data directory or a replay.
-//! - The admin port needs a key, unless the operator has put it on loopback without one.
+//! - The admin port needs a key, unless `admin.open` is set and the port is on loopback without one.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
@@ -30,7 +30,6 @@ pub(crate) fn load_start(
         }
     }
     launch.defaults.extend([
-        flag(START, "server.upstream_pool", "false"),
         flag(START, "server.listen", client),
         flag(START, "server.admin_listen", admin),
         flag(START, "drain.window", DRAIN_WINDOW),
@@ -63,9 +62,7 @@ pub(crate) fn flag(name: &'static str, path: &'static str, value: &str) -> Flag 
 }
 
 fn has_open_admin_port(config: &NodeConfig) -> bool {
-    config.is_set_by_operator("server.admin_listen")
-        && config.server.admin_listen.ip().is_loopback()
-        && config.admin.keys.is_empty()
+    config.admin.open && config.server.admin_listen.ip().is_loopback() && config.admin.keys.is_empty()
 }
 
 fn generate_key(role: Role) -> Result<HeldKey, Vec<Problem>> {

@@ -44,7 +44,7 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
             admin_url: None,
             upstream: None,
             upstream_wait: Duration::from_secs(15),
-            upstream_pool: true,
+            upstream_pool: false,
         },
         socketio: socketio(),
         admin: Admin::default(),

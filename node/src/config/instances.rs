@@ -76,6 +76,18 @@ impl NodeConfig {
         self.instance()?.secret.as_ref()
     }
 
+    /// Fails if `STARLING_CLUSTER` is set for a node that would serve alone. Other commands only warn of that.
+    pub(crate) fn refuse_split(self) -> Result<NodeConfig, Vec<Problem>> {
+        if warn_if_ignored(&self, &self.sources).is_none() {
+            return Ok(self);
+        }
+        let problem = Problem::new(
+            Code::Cluster,
+            format!("only `starling start` reads {VARIABLE}, so this node would serve alone"),
+        );
+        Err(vec![problem.hint("set cluster.seeds and cluster.key_file, or unset the variable")])
+    }
+
     /// Draws another number after a collision. Returns `false` if the node must keep its number.
     pub(crate) fn redraw(&mut self) -> bool {
         let is_drawn = !self.origins.contains_key("cluster.ordinal");

@@ -164,10 +164,13 @@ keys! {
         server.upstream: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
             that it does not serve itself.";
         server.upstream_wait: "How long a request waits while server.upstream is unreachable, or while no worker serves HTTP.";
-        server.upstream_pool: "Clients share connections to the application. Otherwise each client's connection gets its own, which is the default of `starling start`.";
+        server.upstream_pool: "Clients share connections to the application, which must then keep no user on a connection.\n\
+            Otherwise each client's connection gets its own.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
              admin.keys.";
+        admin.open: "Under `starling start`, every local user may call the API without a key, as under `serve`.\n\
+            It applies only if the admin port is on loopback, and admin.keys is empty.";
 
         socketio.path: "Path of the Socket.IO endpoint; begins with a slash. It is served with and without the last slash.";
         socketio.ping_interval: "Time between a pong and the next ping.";
@@ -203,7 +206,7 @@ keys! {
         cluster.minority: "How the minority side of a partition handles publishes: \"serve\" accepts them, and the histories are \
              merged\nafterwards; \"read_only\" refuses them with `no_quorum`. Use the same value on all nodes.";
         cluster.move_sessions: "Whether a new session moves to the node that receives its WebSocket, which runs the application's\n\
-            guards a second time: \"auto\", \"always\" (also with `allowRequest` or a possible one-time ticket) or \"never\".";
+            guards a second time: \"auto\", \"always\" (also with `allowRequest`, a possible one-time ticket or sticky polls) or \"never\".";
         cluster.balance: "When clients move to other nodes without a command: \"never\"; \"backlog\", if a process's backlog grows\n\
             beyond the ping timeout (the default of `starling start`); or \"even\", also at a lasting wait and after a scale-out.";
 
@@ -325,7 +328,7 @@ keys! {
             instead of server.upstream.";
         workers.client_buffer: "The most output that may wait for a worker's client.";
         workers.connect_rate: "The most new clients that this node passes to the workers in a second. The others wait. 0 means no limit.";
-        workers.links: "How the processes of an instance reach the other nodes: quic or tcp. auto is quic under `starling start` without workers.route_by.";
+        workers.links: "How the processes of an instance reach the other nodes: quic or tcp. auto is quic under `starling start`.";
 
         replay.events: "Names of events whose broadcasts are stored, and sent to a worker's socket when it joins their room.\n\
             Give every node the same setting.";
@@ -339,10 +342,11 @@ keys! {
             rooms, and to broadcasts to a whole namespace.";
     [[server.certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";
-    [[admin.keys]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
-         loopback only and needs no key.";
+    [[admin.keys]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, `serve` has the API\non \
+         loopback only and needs no key, and `start` generates a key for its commands.";
     [[bridge.redis.channels]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
-         with `data`.\nRepeat the table for more channels.";
+         with `data`.\nRepeat the table for more channels. The bridge then reads no channel of Socket.IO, unless you also set\n\
+         prefix, mode, namespaces, python_channels or commands.";
     [[namespace in namespaces]]: "A namespace that clients may use. Repeat the table for more. Except in development mode (no file, loopback \
          address),\nonly the listed namespaces exist, and they allow only what is set here. Access levels: \
          \"nobody\",\n\"anonymous\" (every client), \"authenticated\", \"member\" (of the room).";

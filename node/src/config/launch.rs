@@ -23,6 +23,8 @@ pub(crate) struct Launch {
     pub(crate) resume: bool,
     /// `--adapter`. Without it, each process decides by whether the application has an adapter.
     pub(crate) adapter: Option<AdapterMode>,
+    /// `--local-server`: the paths of further Socket.IO servers whose rooms need not be shared.
+    pub(crate) local_servers: Vec<String>,
     /// `--port`: the port on which the application listens.
     pub(crate) port: Option<u16>,
     /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.

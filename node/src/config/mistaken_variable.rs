@@ -42,6 +42,23 @@ pub(super) fn instead_of_flags(launch: &Launch, sources: &Sources) -> Vec<Proble
     mistaken.map(|(name, flag, _)| warning(name).hint(format!("pass {flag} to turn that on"))).collect()
 }
 
+/// The variable of the key that `name` matches exactly, apart from separators and letter case.
+pub(crate) fn variable_meant_by(name: &str) -> Option<String> {
+    if name == "STARLING_ZONE" {
+        return Some(name.to_owned());
+    }
+    let name = letters(name);
+    let wanted = name.strip_prefix("starling")?;
+    keys().find(|key| letters(key.path) == wanted).map(Key::variable)
+}
+
+/// An error if the variable is that of a key in another spelling, and none of `all` has the right one.
+pub(super) fn misspelt(name: &str, value: &str, all: &[(String, String)]) -> Option<Problem> {
+    let meant = variable_meant_by(name).filter(|meant| !value.is_empty() && all.iter().all(|(set, _)| set != meant))?;
+    let problem = Problem::new(Code::UnknownKey, format!("the variable {name} sets no key"));
+    Some(problem.hint(format!("rename it to {meant}")))
+}
+
 /// Finds the key whose variable equals `name` when separators and letter case are ignored.
 pub(super) fn resembled(name: &str) -> Option<&'static Key> {
     let name = letters(name);

@@ -33,7 +33,7 @@ pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Resu
             serve_client: socketio.serve_client,
             ..new.socketio
         },
-        admin: super::Admin { ui: running.admin.ui, ..new.admin },
+        admin: super::Admin { keys: new.admin.keys, ..running.admin.clone() },
         cluster: Cluster {
             expected_nodes: new.cluster.expected_nodes,
             move_sessions: new.cluster.move_sessions,

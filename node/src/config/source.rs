@@ -11,15 +11,15 @@ use toml::de::{DeString, DeTable, DeValue};
 
 use super::key::{self, Diagnostics, Entry, KEYS};
 use super::value::{Node, Raw, Table};
-use super::{Code, NodeConfig, Origin, Problem, encoding, environment};
+use super::{Code, NodeConfig, Origin, Problem, encoding, environment, mistaken_variable};
 
 /// All inputs from which a configuration is loaded.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// The configuration file, if one was named.
     pub file: Option<File>,
-    /// Environment variables. Those with the prefix `STARLING_` and a `__` set keys. Others are ignored, with a warning
-    /// if they resemble a key's variable.
+    /// Environment variables. Those with the prefix `STARLING_` and a `__` set keys. Another spelling of a key's
+    /// variable is an error. Others are ignored, with a warning if they resemble one.
     pub environment: Vec<(String, String)>,
     /// Flags that were given.
     pub flags: Vec<Flag>,
@@ -114,6 +114,10 @@ pub(super) fn apply(
 
 fn read_environment(variables: &[(String, String)], config: &mut NodeConfig, diagnostics: &mut Diagnostics) {
     for (name, value) in variables {
+        if let Some(problem) = mistaken_variable::misspelt(name, value, variables) {
+            diagnostics.problems.push(problem);
+            continue;
+        }
         match environment::read(name, value) {
             Ok(Some((key, raw))) => {
                 let origin = Origin::Environment(name.clone());

@@ -77,7 +77,7 @@ impl Workers {
 choice! {
     /// `workers.links`
     pub(crate) Links {
-        /// QUIC, unless `workers.route_by` is set. Links then carry clients, which a fallback to TCP would disconnect.
+        /// QUIC for the processes of `starling start`.
         Auto = "auto",
         /// The node carries the links over the mesh, and a process dials TCP only where that fails.
         Quic = "quic",
@@ -90,7 +90,7 @@ impl NodeConfig {
     /// Whether the node carries the links of its own processes over QUIC, and accepts such links.
     pub(crate) fn carries_links(&self) -> bool {
         let is_chosen = match self.workers.links {
-            Links::Auto => self.has_application() && self.workers.route_by.is_none(),
+            Links::Auto => self.has_application(),
             Links::Quic => true,
             Links::Tcp => false,
         };

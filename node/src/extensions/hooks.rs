@@ -53,9 +53,9 @@ impl Hooks {
             }
         };
         let pending = self.call_backend(call.optional_text("user", identity.name()));
-        let anonymous = self.backend.admits_anonymous();
+        let (anonymous, rooms_max) = (self.backend.admits_anonymous(), self.live.load().config.limits.rooms_per_socket);
         Admission::Later(Deferred::new(pending, move |socket, reply| match reply {
-            Ok(reply) => reply.admission(identity, on_connect, anonymous),
+            Ok(reply) => reply.admission(identity, on_connect, anonymous, rooms_max),
             Err(failure) => {
                 // After a temporary failure, close the connection: a stock client gives up after a CONNECT_ERROR, but
                 // reconnects after a close.

@@ -34,7 +34,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    config::{BridgeMode, Redis, RedisUrl},
+    config::{BridgeMode, NodeConfig, Redis, RedisUrl},
     logging::log_limit::{excerpt, warn_limited},
     metrics::{BridgeDrop, Direction},
     runtime::{self, clock, mailbox},
@@ -58,6 +58,7 @@ pub(crate) mod python;
 mod python_handler;
 mod recipients;
 mod rejoin;
+mod replica;
 mod request_handler;
 pub(crate) mod requests;
 pub(crate) mod resp;
@@ -69,6 +70,7 @@ mod survey;
 use channels::Channels;
 use connection::{Link, LinkError};
 use outbox::Outbox;
+pub(crate) use replica::check_before_start;
 
 /// The initial and the maximum pause between connection attempts.
 const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
@@ -85,6 +87,8 @@ struct Bridge {
     node: handler::Node,
     redis: Redis,
     url: RedisUrl,
+    /// Whether only the plain channels are bridged.
+    is_plain_feed: bool,
     channels: Channels,
     /// This node's `uid` in adapter messages. It is signed like a socket id, so every node of the cluster recognizes it
     /// and it cannot be forged.
@@ -133,6 +137,7 @@ pub(crate) fn start(
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let redis = context.settings().config.bridge.redis.clone();
     let Some(url) = redis.url.clone() else { return Ok(None) };
+    let is_plain_feed = context.settings().config.has_plain_feed();
     let mut random = [0; 8];
     getrandom::fill(&mut random)?;
     let uid = socket_id::mint(context.node.0, 0, random, &context.sid_keys.signing());
@@ -156,6 +161,7 @@ pub(crate) fn start(
             context,
             redis,
             url,
+            is_plain_feed,
             uid,
             responses,
             listings,
@@ -184,23 +190,37 @@ pub(crate) fn start(
 /// Only workers use these channels, and a plain channel of the same name takes precedence.
 fn python_channels(context: &Context, redis: &Redis) -> Vec<String> {
     let config = &context.settings().config;
-    let is_used = |name: &&String| config.workers.enabled && redis.channels.iter().all(|plain| plain.name != **name);
+    let has_python = config.workers.enabled && !config.has_plain_feed();
+    let is_used = |name: &&String| has_python && redis.channels.iter().all(|plain| plain.name != **name);
     config.bridge.redis.python_channels.iter().filter(is_used).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
 /// Checks that the bridge could connect to Redis and subscribe with these settings. Blocks for a few seconds at most.
 /// `None` if no bridge is configured.
-pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
+pub(crate) fn probe(config: &NodeConfig) -> Option<Result<(), LinkError>> {
+    let settings = &config.bridge.redis;
     let url = settings.url.as_ref()?;
     let check = async {
-        let mut link = Link::open(settings, url, "starling-doctor", PROBE_BYTES_MAX).await?;
-        link.request(&[b"PSUBSCRIBE", Channels::new(&settings.prefix).broadcasts().as_bytes()]).await
+        let link = Link::open(settings, url, "starling-doctor", PROBE_BYTES_MAX).await?;
+        let mut link = replica::leave(link, config, url, "starling-doctor", PROBE_BYTES_MAX).await?;
+        match settings.channels.first().filter(|_| config.has_plain_feed()) {
+            Some(plain) => link.request(&[b"SUBSCRIBE", plain.name.as_bytes()]).await,
+            None => link.request(&[b"PSUBSCRIBE", Channels::new(&settings.prefix).broadcasts().as_bytes()]).await,
+        }
     };
     let runtime = runtime::single_threaded();
     Some(runtime.map_err(LinkError::Io).and_then(|runtime| runtime.block_on(check)))
 }
 
 impl Bridge {
+    /// Opens the connection that `does` something. `limit` bounds the size of each part of a reply.
+    async fn connect(&self, does: &str, limit: usize) -> Result<Link, LinkError> {
+        let settings = self.context.settings().clone();
+        let name = format!("starling-{}-{does}", settings.config.cluster.node);
+        let link = Link::open(&self.redis, &self.url, &name, limit).await?;
+        replica::leave(link, &settings.config, &self.url, &name, limit).await
+    }
+
     fn has_workers(&self) -> bool {
         self.context.settings().config.workers.enabled
     }

@@ -51,8 +51,8 @@ impl<'a> Head<'a> {
     pub(crate) fn name(&self) -> Cow<'a, [u8]> {
         let json = &self.json[..self.json.len().min(NAME_JSON_MAX)];
         let (rest, ends) = match json {
-            [b'[', b'"', rest @ ..] => (rest, [b'"', b'\\']),
-            [b'[', b'0'..=b'9', ..] => (&json[1..], [b',', b']']),
+            [b'[', b'"', rest @ ..] => (rest, *br#""\"#),
+            [b'[', b'0'..=b'9', ..] => (&json[1..], *b",]"),
             _ => (&[][..], [0; 2]),
         };
         match rest.iter().position(|byte| *byte == ends[0] || *byte == ends[1]) {

@@ -87,7 +87,7 @@ impl Positions {
         let mut bytes: SmallVec<u8, 64> = SmallVec::new();
         bytes.push(VERSION);
         for (room_hash, n) in &self.0 {
-            bytes.extend_from_slice(&room_hash.to_be_bytes());
+            bytes.extend(room_hash.to_be_bytes());
             let mut rest = *n;
             while rest >= 0x80 {
                 // The lowest seven bits, with the continuation bit set.
@@ -97,7 +97,7 @@ impl Positions {
             bytes.push((rest & 0x7f) as u8);
         }
         let check = check(&bytes);
-        bytes.extend_from_slice(&check);
+        bytes.extend(check);
         URL_SAFE_NO_PAD.encode(&bytes)
     }
 

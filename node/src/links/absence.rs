@@ -14,6 +14,7 @@ use tokio::task::unconstrained;
 
 use super::{
     dispatch::Dispatcher,
+    removals,
     stand_in::{self, hello},
 };
 use crate::{
@@ -89,10 +90,12 @@ async fn catch_up(context: &Context, heads: &[(NodeId, Head)], serving: Duration
     }
     let best = heads.iter().max_by_key(|(_, head)| ((head.start..head.visible).contains(&reached), head.visible));
     if let Some((node, _)) = best
-        && let Some(extract) = audit::extract(context, *node, &newest.sender, reached).await
-        && let Err(error) = repair(context, &newest.sender, extract)
+        && let Some(mut extract) = audit::extract(context, *node, &newest.sender, reached).await
     {
-        warn_limited!(%error, "a peer has sent undecodable operations of an absent worker");
+        removals::await_named(context, std::mem::take(&mut extract.removals)).await;
+        if let Err(error) = repair(context, &newest.sender, extract) {
+            warn_limited!(%error, "a peer has sent undecodable operations of an absent worker");
+        }
     }
     true
 }
@@ -110,7 +113,7 @@ pub(super) async fn rooms_between(context: &Context, sender: &str, after: u64, u
 }
 
 fn repair(context: &Context, sender: &str, extract: Extract) -> Result<(), ProtocolError> {
-    let Extract { after, upto, frames, lost, rooms } = extract;
+    let Extract { after, upto, frames, lost, rooms, .. } = extract;
     let (mut frames, mut commands) = (BytesMut::from(frames), Vec::new());
     while let (before, Some(command)) = (frames.len(), decode(&mut frames)?) {
         if command.is_shared() || matches!(command, Command::Resent(_)) {

@@ -9,7 +9,7 @@ use bytestring::ByteString;
 use mesh::room::RoomKey;
 use smallvec::SmallVec;
 
-use super::{barrier::Barrier, budget::Budget, unapplied::Unapplied};
+use super::{barrier::Barrier, budget::Budget, removals, unapplied::Unapplied};
 use crate::{
     runtime::clock,
     shard::{context::Context, message::Message},
@@ -51,6 +51,8 @@ pub(super) struct Batches<'a> {
     turn: Budget,
     deferred: Budget,
     sender: Sender<'a>,
+    /// The position of the last removal among the inputs.
+    removal: Option<u64>,
 }
 
 impl<'a> Batches<'a> {
@@ -60,8 +62,8 @@ impl<'a> Batches<'a> {
         // A process applies its own bulk operations to its own sockets, and other links have no causal order.
         let has_siblings = context.settings().config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
         let barrier = Barrier::new(sender.is_stamped() || (link.hello().is_own && has_siblings));
-        let unapplied = Unapplied::new();
-        Batches { context, link, collected, filled: Vec::new(), bytes: 0, unapplied, barrier, turn, deferred, sender }
+        let (unapplied, filled, removal) = (Unapplied::new(), Vec::new(), None);
+        Batches { context, link, collected, filled, bytes: 0, unapplied, barrier, turn, deferred, sender, removal }
     }
 
     pub(super) fn sender(&mut self) -> &mut Sender<'a> {
@@ -91,8 +93,13 @@ impl<'a> Batches<'a> {
         let at_least = buckets.iter().fold(at_least, |shards, bucket| shards | self.unapplied.shards_of(*bucket));
         let shards = self.route(position, &buckets, at_least, || Input::Shared(shared.clone()));
         buckets.into_iter().for_each(|bucket| self.unapplied.insert(bucket, shards));
-        if matches!(shared, Shared::Bulk(_)) && shards != ShardSet::NONE && !self.barrier.note_bulk(clock::now()) {
+        let Shared::Bulk(bulk) = shared else { return };
+        if shards != ShardSet::NONE && !self.barrier.note_bulk(clock::now()) {
             self.context.metrics.worker_causes_skipped.inc();
+        }
+        if position > 0 && self.context.mesh.is_some() {
+            self.sender.note_removal(bulk);
+            self.removal = Some(position);
         }
     }
 
@@ -156,6 +163,9 @@ impl<'a> Batches<'a> {
     pub(super) async fn flush(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
         self.sender.begin_flush();
+        if let Some(position) = self.removal.take() {
+            removals::announce(self.context, (self.link.hello().source(), position));
+        }
         if !self.filled.is_empty() {
             self.send(bytes).await;
         }

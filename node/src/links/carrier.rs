@@ -174,7 +174,7 @@ impl Carrier {
 
     /// Makes a command due at each peer that may have recipients. Only a plain broadcast to rooms can wait.
     fn note_recipients(&self, command: &Command) {
-        if matches!(command, Command::Position(_)) {
+        if matches!(command, Command::Position(_) | Command::AfterRemovals(_)) {
             return;
         }
         let rooms = if let Command::Broadcast(broadcast) = command { &broadcast.target.rooms[..] } else { &[] };

@@ -12,7 +12,8 @@ use tokio::sync::{
 };
 
 use super::{
-    batches::Batches, budget::Budget, exporting, faults, journaling, repeated::Sample, replayed, vetting::Vetting,
+    batches::Batches, budget::Budget, exporting, faults, journaling, removals, repeated::Sample, replayed,
+    vetting::Vetting,
 };
 use crate::{
     config::Replay,
@@ -126,6 +127,10 @@ impl<'a> Dispatcher<'a> {
             self.await_causes(stamp).await;
             return Ok(());
         }
+        if let Command::AfterRemovals(removals) = command {
+            self.await_removals(removals).await;
+            return Ok(());
+        }
         if !matches!(command, Command::Bulk(_) | Command::Position(_) | Command::Resent(_)) {
             self.batches.await_bulk_operations().await;
         }
@@ -166,6 +171,16 @@ impl<'a> Dispatcher<'a> {
             // Another link may be waiting for what this one has collected.
             self.batches.flush().await;
             self.batches.sender().wait_for(stamp, &context.metrics).await;
+        }
+    }
+
+    /// Pauses the link until these removals have taken effect, or the sockets that they change have been closed.
+    async fn await_removals(&mut self, mut causes: Stamp) {
+        removals::retain_outstanding(self.context, &mut causes);
+        if !causes.is_empty() {
+            self.context.metrics.worker_cause_waits.inc();
+            self.batches.flush().await;
+            removals::await_all(self.context, causes, self.batches.sender().lag_mut()).await;
         }
     }
 
@@ -235,7 +250,7 @@ impl<'a> Dispatcher<'a> {
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Envelope(_) => return Err(ProtocolError::NoCarrier),
             Command::Stalled(is_stalled) => link.silence().set_stalled(is_stalled),
-            Command::Ping | Command::Report { .. } | Command::After(_) => {}
+            Command::Ping | Command::Report { .. } | Command::After(_) | Command::AfterRemovals(_) => {}
             Command::Timings(timings) => faults::record(context, link, timings, batches),
             Command::Credit(bytes) => link.add_credit(bytes),
             Command::Relay { receiver, message } => {

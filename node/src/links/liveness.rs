@@ -3,7 +3,7 @@
 //! An idle carried link has no pings, so that the packets of a cluster do not grow with its processes. Any packet of the
 //! mesh shows that the carrier runs, and the carrier reports when its worker stalls.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use mesh::NodeId;
 
@@ -57,9 +57,9 @@ pub(super) fn ping_interval(node: &NodeState, worker: &Hello) -> Duration {
 }
 
 /// Sends `PING` and `PROBE`, and records the silence of a carried link. The reader of any other link does that itself.
-pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
+pub(super) async fn watch(node: &NodeState, link: &Link) -> ! {
     if let Some(carrier) = link.hello().carrier {
-        return watch_carried(node, link, PeerSilence::new(carrier)).await;
+        watch_carried(node, link, PeerSilence::new(carrier)).await;
     }
     loop {
         let interval = ping_interval(node, link.hello());
@@ -77,7 +77,7 @@ pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
     }
 }
 
-async fn watch_carried(node: &NodeState, link: &Link, mut carrier: PeerSilence) -> Infallible {
+async fn watch_carried(node: &NodeState, link: &Link, mut carrier: PeerSilence) -> ! {
     let mut worker_silence = Duration::ZERO;
     loop {
         let carrier_silence = carrier.after_tick(node, FOREIGN_PING_INTERVAL).await;

@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use super::{
     carrier::Carrier,
     directory::{Directory, Port},
-    liveness, quic,
+    liveness, quic, removals,
     socket::LinkSocket,
     transport::{End, Transport},
     vetting::Vetting,
@@ -109,6 +109,7 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
     };
     let link =
         Vetting(context).accept(&id, profile.as_ref(), register).map_err(|why| (WorkerLinkEnd::Malformed, why))?;
+    removals::greet(context, &link);
     context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
     Vetting(context).review();
     context.metrics.workers.inc();
@@ -218,6 +219,7 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "redis": context.outbound.is_some(),
             "timings": true,
             "reports": true,
+            "removals": true,
             "seen": true,
             "types": true,
             "ping_ms": liveness::ping_interval(context, hello).as_millis(),

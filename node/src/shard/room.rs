@@ -361,8 +361,7 @@ impl Rooms {
             return own.iter().copied().filter(holds).collect();
         }
         let pending = self.behind.iter().map(|stream| stream.room).chain(self.dirty_recoverable.iter().copied());
-        let mut rooms: SmallVec<RoomId, 4> =
-            pending.chain(self.held.iter().map(|(_, id)| *id)).filter(holds).collect();
+        let mut rooms: SmallVec<RoomId, 4> = pending.chain(self.held.iter().map(|(_, id)| *id)).filter(holds).collect();
         rooms.retain(|id| self.get(*id).is_some_and(|room| room.key.namespace() == namespace));
         rooms.sort_unstable();
         rooms.dedup();

@@ -55,6 +55,9 @@ pub(crate) struct Movable {
     pub(crate) handshake: Bytes,
     /// Whether the client opens its WebSocket without waiting for the replies to its first requests.
     pub(crate) upgrades_at_once: bool,
+    /// Whether the application may have the user in this instance's memory. Behind a balancer that is sticky for polls,
+    /// a stock server would serve that client here, so it moves only if polls cross nodes.
+    pub(crate) may_rely_on_instance: bool,
     /// The session must have its final node within this time.
     pub(crate) time_limit: Duration,
 }
@@ -79,6 +82,7 @@ struct Entry {
     /// When the state ends.
     deadline: Instant,
     held: Vec<oneshot::Sender<Destination>>,
+    has_crossed_poll: bool,
 }
 
 #[derive(Debug, Default)]
@@ -100,7 +104,8 @@ impl SessionMoves {
             Ok(_) => (State::Stays(RelayCause::Unavailable), KEEP_FOR),
             Err(cause) => (State::Stays(cause), KEEP_FOR),
         };
-        self.entries.insert(sid, Entry { state, opened: now, deadline: now + lasts, held: Vec::new() });
+        let entry = Entry { state, opened: now, deadline: now + lasts, held: Vec::new(), has_crossed_poll: false };
+        self.entries.insert(sid, entry);
         self.deadlines.insert((now + lasts, sid));
     }
 
@@ -122,6 +127,9 @@ impl SessionMoves {
         }
         if arrival.is_forwarded {
             policy.note_crossing();
+            if !arrival.is_upgrade && !std::mem::replace(&mut entry.has_crossed_poll, true) {
+                policy.note_crossed_poll();
+            }
         }
         let (opened, deadline) = (entry.opened, entry.deadline);
         entry.held.push(reply);
@@ -131,6 +139,7 @@ impl SessionMoves {
             State::Offered if has_room => {}
             State::Open(_) | State::Stays(_) if arrival.is_upgrade => self.remove(sid, Destination::Here),
             State::Open(Movable { upgrades_at_once: false, .. }) => self.keep(sid, RelayCause::Client, now),
+            State::Open(_) if entry.is_pinned(policy) => self.keep(sid, RelayCause::StickyPolls, now),
             State::Open(_) if has_room && policy.holds_requests() => {
                 let hold = (now.saturating_duration_since(opened) * HOLD_ROUND_TRIPS).clamp(HOLD_MIN, HOLD_MAX);
                 self.set_deadline(sid, deadline.min(now + hold));
@@ -146,6 +155,10 @@ impl SessionMoves {
         policy.note_upgrade();
         policy.note_crossing();
         match &entry.state {
+            State::Open(_) if entry.is_pinned(policy) => {
+                self.keep(sid, RelayCause::StickyPolls, now);
+                Err(RelayCause::StickyPolls)
+            }
             State::Open(Movable { handshake, time_limit, .. }) => {
                 let (handshake, deadline) = (handshake.clone(), (entry.opened + *time_limit).min(now + MOVE_TIMEOUT));
                 self.change(sid, State::Offered, deadline);
@@ -244,6 +257,13 @@ impl State {
 }
 
 impl Entry {
+    /// Whether the balancer may keep this client at the instance that knows its user.
+    fn is_pinned(&self, policy: &MovePolicy) -> bool {
+        matches!(self.state, State::Open(Movable { may_rely_on_instance: true, .. }))
+            && !self.has_crossed_poll
+            && !policy.spreads_polls()
+    }
+
     fn release(&mut self, found: Destination) {
         // A request whose client has left has no receiver.
         std::mem::take(&mut self.held).into_iter().for_each(|request| _ = request.send(found));

@@ -47,7 +47,7 @@ pub(crate) async fn run_anti_entropy<T: ReplicatedSet>(context: &NodeState, set:
         return std::future::pending().await;
     }
     let mut persisted = set.digest();
-    for round in 1.. {
+    for round in 1..=usize::MAX {
         next_tick(SYNC_INTERVAL).await;
         set.expire();
         sync_with_peer(context, set, round).await;

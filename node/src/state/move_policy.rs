@@ -1,6 +1,8 @@
 //! Learns from recent sessions whether it pays to wait for a WebSocket, and to repeat a handshake on another node.
 //!
-//! Invariant: behind a balancer with sticky sessions no request crosses nodes, so none is held.
+//! Invariants:
+//! - Behind a balancer with sticky sessions no request crosses nodes, so none is held.
+//! - Neither WebSockets nor a single stray poll make the balancer count as one that spreads polls.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -9,6 +11,9 @@ use std::{
 
 /// The balancer counts as sticky after this many upgrades during which no request of a new session has crossed nodes.
 const LOCAL_UPGRADES: u8 = 32;
+/// A session whose poll crosses nodes counts for this many upgrades. The balancer spreads polls while more are left.
+const CROSSED_POLL_UPGRADES: u8 = 8;
+const CROSSED_POLL_UPGRADES_MAX: u8 = CROSSED_POLL_UPGRADES + LOCAL_UPGRADES;
 /// After this many holds in a row have ended without an upgrade, the clients probably cannot upgrade.
 const EXPIRIES_MAX: u8 = 8;
 /// After this many disagreements in a row, the application probably keeps its users in each process's memory.
@@ -24,6 +29,7 @@ pub(crate) struct MovePolicy(Mutex<Recent>);
 #[derive(Debug, Default)]
 struct Recent {
     upgrades_until_sticky: u8,
+    crossed_poll_upgrades: u8,
     expiries: u8,
     disagreements: u32,
     pause: Option<(Instant, Duration)>,
@@ -35,10 +41,22 @@ impl MovePolicy {
         self.recent().upgrades_until_sticky = LOCAL_UPGRADES;
     }
 
+    /// Records a new session of which a poll or a POST has reached another node than its handshake.
+    pub(crate) fn note_crossed_poll(&self) {
+        let upgrades = &mut self.recent().crossed_poll_upgrades;
+        *upgrades = CROSSED_POLL_UPGRADES_MAX.min(*upgrades + CROSSED_POLL_UPGRADES);
+    }
+
+    /// Whether stock servers would fail behind this balancer, so that no application relies on it for a user's instance.
+    pub(crate) fn spreads_polls(&self) -> bool {
+        self.recent().crossed_poll_upgrades > CROSSED_POLL_UPGRADES
+    }
+
     /// Records the upgrade of a session of this node.
     pub(crate) fn note_upgrade(&self) {
         let mut recent = self.recent();
         (recent.upgrades_until_sticky, recent.expiries) = (recent.upgrades_until_sticky.saturating_sub(1), 0);
+        recent.crossed_poll_upgrades = recent.crossed_poll_upgrades.saturating_sub(1);
     }
 
     pub(crate) fn note_expired_hold(&self) {
@@ -98,6 +116,21 @@ mod tests {
         assert!(policy.holds_requests());
         policy.note_upgrade();
         assert!(!policy.holds_requests());
+    }
+
+    #[test]
+    fn polls_count_as_spread_only_while_those_of_many_sessions_cross() {
+        let policy = MovePolicy::default();
+        for _ in 0..10 {
+            policy.note_crossed_poll();
+            assert!(!policy.spreads_polls());
+            (0..8).for_each(|_| policy.note_upgrade());
+        }
+        (0..100).for_each(|_| policy.note_crossed_poll());
+        (0..31).for_each(|_| policy.note_upgrade());
+        assert!(policy.spreads_polls());
+        policy.note_upgrade();
+        assert!(!policy.spreads_polls());
     }
 
     #[test]

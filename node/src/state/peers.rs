@@ -56,6 +56,14 @@ impl Census {
         self.seeds.as_deref().map_or(0, absent)
     }
 
+    /// The listed addresses from which no reply of any kind has come, unless the present nodes account for all addresses.
+    pub(crate) fn silent(&self) -> Vec<SocketAddr> {
+        let lacks_nodes = |seeds: &&SeedStatus| seeds.listed + usize::from(!seeds.lists_self) > self.present.len();
+        let Some(seeds) = self.seeds.as_deref().filter(lacks_nodes) else { return Vec::new() };
+        let is_silent = |it: &SocketAddr| !seeds.rejecting.contains(it) && !seeds.foreign.contains(it);
+        seeds.unreached.iter().copied().filter(is_silent).collect()
+    }
+
     /// Describes the missing nodes, if there are any.
     pub(crate) fn shortfall(&self) -> Option<String> {
         let (present, configured) = (self.present.len(), self.configured);
@@ -70,8 +78,7 @@ impl Census {
         let Some(seeds) = &self.seeds else { return Vec::new() };
         let unresolved = seeds.unresolved.iter().map(|(seed, why)| format!("the seed {seed} does not resolve: {why}"));
         let unreached = (self.unreached() > 0).then(|| {
-            let silent = seeds.unreached.iter().find(|it| !seeds.rejecting.contains(it) && !seeds.foreign.contains(it));
-            let causes = silent.map(SocketAddr::port).map_or_else(String::new, |port| {
+            let causes = self.silent().first().map(SocketAddr::port).map_or_else(String::new, |port| {
                 format!(" (a firewall may block UDP port {port}, the record may be stale, or no node runs there yet)")
             });
             format!("no node of this cluster has replied at the seed address {}{causes}", list(&seeds.unreached))

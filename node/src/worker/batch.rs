@@ -57,6 +57,10 @@ pub(crate) enum WorkerMessage {
     Census(Arc<Census>),
     /// Events that another node has sent to these sockets may be lost.
     Undelivered(Arc<Addressees>),
+    /// The node has compared its removals with those of its peers.
+    Checked,
+    /// Later operations are about to overtake these removals, or unknown ones. The link is that of their sender.
+    Overdue(Option<LinkId>, Option<Arc<[Arc<Bulk>]>>),
 }
 
 /// The commands of one read from a link that concern one shard, in the worker's order.

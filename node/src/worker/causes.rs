@@ -8,26 +8,30 @@
 //! | `table` | The positions of all senders, and which of them a link must wait for |
 //! | `allowance` | How long one instance's late operations may delay the others |
 //! | `backlog` | Lets the other instances' operations go first after a stall |
+//! | `removals` | The causes that no timeout may skip. `links::removals` waits for those |
 //!
 //! Invariants:
 //! - An operation is stamped before any node counts it as seen, so the stamps form no cycle.
-//! - A wait only delays, and for a bounded time. It never drops an operation or ends a link.
+//! - A wait for a stamp only delays, and for a bounded time. It never drops an operation or ends a link.
 
 mod allowance;
 mod backlog;
+mod removals;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use std::{
     pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use mesh::NodeId;
 
+pub(crate) use self::removals::Check;
 use self::{backlog::QUIET, table::Table};
+use super::command::Bulk;
 use crate::{
     logging::log_limit::warn_limited,
     metrics::Metrics,
@@ -45,6 +49,13 @@ const CHARGE_MAX: Duration = Duration::from_millis(30);
 const FREE_LAG: Duration = Duration::from_millis(10);
 /// The longest wait at one stamp. Only a sender whose link is busy can cause it.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// A removal is overdue when the link that waits for it is this far behind, and its own link has been quiet for that long.
+const REMOVAL_LAG_MAX: Duration = Duration::from_millis(250);
+const REMOVAL_QUIET: Duration = Duration::from_millis(20);
+/// The longest wait for a removal whose link is busy.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(5);
+/// No notification follows when the shards have applied a removal.
+const APPLIED_POLL: Duration = Duration::from_millis(1);
 
 /// The `source` of a sender, and the position of one of its operations for all nodes.
 pub(crate) type Cause = (u64, u64);
@@ -54,6 +65,18 @@ pub(crate) type Stamp = Vec<Cause>;
 /// Marks what an earlier stamp has covered.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Version(u64);
+
+/// How far this node is in the operations of one sender.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Standing {
+    pub(crate) has_linked: bool,
+    /// The shards have been sent the operations up to this position.
+    pub(crate) passed: u64,
+    /// No removal up to this position is outstanding.
+    pub(crate) reached: u64,
+    /// For how long its link has had no input.
+    quiet: Duration,
+}
 
 /// What this node has of each sender. All threads share it.
 #[derive(Debug, Default)]
@@ -95,6 +118,60 @@ impl Causes {
     }
 }
 
+/// Removals.
+impl Causes {
+    /// The last removal that this node knows of each sender but `own`.
+    pub(crate) fn removals(&self, own: u64) -> Stamp {
+        self.table().removals_mut().stamp(own, clock::now())
+    }
+
+    /// `None` if the node knows too many senders to wait for another.
+    pub(crate) fn standing(&self, source: u64) -> Option<Standing> {
+        self.table().standing(source, clock::now())
+    }
+
+    /// The removals of a sender that its link has brought, and that a shard has not applied.
+    pub(crate) fn unapplied(&self, source: u64) -> Vec<Arc<Bulk>> {
+        self.table().unapplied(source)
+    }
+
+    /// Ends the waits for a sender's removals up to a position.
+    pub(crate) fn settle(&self, upto: Cause) {
+        self.table().settle(upto, clock::now());
+    }
+
+    /// Completes when a removal has taken effect, or has been settled.
+    pub(crate) async fn reached(&self, (source, position): Cause) {
+        loop {
+            let (standing, advanced) = {
+                let mut table = self.table();
+                (table.standing(source, clock::now()), table.advanced(source))
+            };
+            match standing.zip(advanced).filter(|(standing, _)| standing.reached < position) {
+                Some((standing, advanced)) if standing.passed < position => advanced.await,
+                Some(_) => sleep(APPLIED_POLL).await,
+                None => return,
+            }
+        }
+    }
+
+    /// Completes when a link should no longer wait for a sender's removal. The wait adds to that link's `lag`.
+    pub(crate) async fn overdue(&self, source: u64, lag: &mut Duration) {
+        let mut length = Duration::ZERO;
+        while let Some(Standing { passed, reached, quiet, .. }) = self.standing(source) {
+            // A sender that still lacks a settled removal gets no second wait.
+            if length >= REMOVAL_WAIT_MAX || (quiet >= REMOVAL_QUIET && (*lag >= REMOVAL_LAG_MAX || reached > passed)) {
+                return;
+            }
+            let since = clock::now();
+            next_tick(TICK).await;
+            let waited = CHARGE_MAX.min(clock::now() - since);
+            length += waited;
+            *lag += waited;
+        }
+    }
+}
+
 /// One link's entry in [`Causes`]. Nothing waits for its sender once this is dropped.
 pub(crate) struct Sender<'a> {
     causes: &'a Causes,
@@ -133,6 +210,15 @@ impl Sender<'_> {
     /// Records that the link has read all that has arrived. Until then its waits add up, however short each is.
     pub(crate) fn note_drained(&mut self) {
         self.lag = Duration::ZERO;
+    }
+
+    pub(crate) fn lag_mut(&mut self) -> &mut Duration {
+        &mut self.lag
+    }
+
+    /// Records a removal that the next flush includes.
+    pub(crate) fn note_removal(&self, bulk: &Arc<Bulk>) {
+        self.causes.table().note_removal(self.source, bulk, clock::now());
     }
 
     /// Records that the next flush includes the operations up to `position`.

@@ -90,6 +90,8 @@ pub(crate) enum Command {
     Stalled(bool),
     /// From the carrier of a link: the operations of other senders that precede the next frames.
     After(Stamp),
+    /// The removals of other senders that precede the next frames.
+    AfterRemovals(Stamp),
 }
 
 impl Command {
@@ -202,6 +204,8 @@ pub(crate) struct Hello {
     pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
+    /// The worker receives `REMOVALS`.
+    pub(crate) removals: bool,
     /// The worker confirms each `JOINED` and `LEFT` with `SEEN`.
     pub(crate) seen: bool,
     /// The frames for the worker's sockets have the types of rooms.

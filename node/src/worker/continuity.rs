@@ -84,7 +84,12 @@ impl Continuity {
 
     /// Whether a sender without a link has been received or repaired beyond a position.
     pub(crate) fn has_passed(&self, sender: &str, position: u64) -> bool {
-        self.absent.get(sender).is_some_and(|absent| absent.reached.position() > position)
+        self.position_of(sender).is_some_and(|reached| reached > position)
+    }
+
+    /// How far a sender without a link has been received or repaired.
+    pub(crate) fn position_of(&self, sender: &str) -> Option<u64> {
+        self.absent.get(sender).map(|absent| absent.reached.position())
     }
 
     fn take(&mut self, sender: &str) -> Option<Reached> {

@@ -166,7 +166,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         113 => report(fields)?,
         114..=117 => Command::Envelope(Envelope::decode(kind, fields)?),
         118 => Command::Stalled(fields.u8()? == 1),
-        119 => Command::After(fields.list(|it| Ok((it.source()?, it.u64()?)))?),
+        119 => stamp(fields)?,
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
     }))
@@ -205,6 +205,16 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         123 => Action::Settled,
         124 => Action::Seen,
         _ => Action::Close,
+    })
+}
+
+/// A worker's stamp begins with a pair of zeros. A node of 0.7.0 takes it for one of a carrier, and skips that pair.
+fn stamp(fields: &mut Fields) -> Result<Command, FieldError> {
+    let causes = fields.list(|it| Ok((it.source()?, it.u64()?)))?;
+    Ok(if let [(0, 0), removals @ ..] = &causes[..] {
+        Command::AfterRemovals(removals.to_vec())
+    } else {
+        Command::After(causes)
     })
 }
 

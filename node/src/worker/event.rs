@@ -52,6 +52,7 @@ pub(crate) enum Event<'a> {
     Dropped { link: u32, count: u32 },
     Stalled(bool),
     After(&'a [Cause]),
+    Removals(&'a [Cause]),
 }
 
 /// A socket that a worker is to resume or recover.
@@ -144,6 +145,7 @@ impl Event<'_> {
             Event::Dropped { link, count } => frame.kind(45).u32(link).u32(count),
             Event::Stalled(is_stalled) => frame.kind(118).flag(is_stalled),
             Event::After(stamp) => frame.kind(119).causes(stamp),
+            Event::Removals(removals) => frame.kind(50).causes(removals),
         };
         let length = out.len() - start - 4;
         out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());

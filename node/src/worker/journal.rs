@@ -141,7 +141,7 @@ impl Journal {
     /// entries by time, and an effect must follow its cause. It follows a clock that was set back.
     pub(crate) fn next_time(&self, now_us: u64) -> u64 {
         let next = |last: u64| if (now_us..now_us + LEAD_MAX_US).contains(&last) { last + 1 } else { now_us };
-        self.last_us.fetch_update(Relaxed, Relaxed, |last| Some(next(last))).map_or(now_us, next)
+        self.last_us.try_update(Relaxed, Relaxed, |last| Some(next(last))).map_or(now_us, next)
     }
 
     pub(crate) fn append(&self, namespace: &str, entry: Entry) {

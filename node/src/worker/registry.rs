@@ -12,7 +12,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     admissions::Totals,
-    causes::Causes,
+    causes::{Causes, Check},
     clocks::Clocks,
     command::Hello,
     continuity::Continuity,
@@ -51,6 +51,7 @@ pub(crate) struct Registry {
     continuity: Mutex<Continuity>,
     tails: Tails,
     causes: Causes,
+    removal_check: Check,
     clocks: Clocks,
     journal: Journal,
     reports: Mutex<Reports>,
@@ -99,6 +100,10 @@ impl Registry {
 
     pub(crate) fn causes(&self) -> &Causes {
         &self.causes
+    }
+
+    pub(crate) fn removal_check(&self) -> &Check {
+        &self.removal_check
     }
 
     pub(crate) fn clocks(&self) -> &Clocks {

@@ -73,7 +73,7 @@ impl KeyCheck {
     /// Records a handshake. Returns true once, if none of the first ones has had a key.
     pub(crate) fn is_never_found(&self, key: Option<RouteKey>) -> bool {
         let next = |misses| (misses < MISSES_TO_WARN).then(|| if key.is_some() { MISSES_TO_WARN } else { misses + 1 });
-        self.misses.fetch_update(Relaxed, Relaxed, next) == Ok(MISSES_TO_WARN - 1) && key.is_none()
+        self.misses.try_update(Relaxed, Relaxed, next) == Ok(MISSES_TO_WARN - 1) && key.is_none()
     }
 }
 

@@ -4,6 +4,8 @@
 //!
 //! Invariant: an [`Extract`] states which operations it lacks.
 
+pub(crate) mod removals;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -13,7 +15,8 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{command::Command, losses::RoomRecord, resend};
+use self::removals::{Missed, Record};
+use super::{causes::Stamp, command::Command, losses::RoomRecord, resend};
 use crate::formats::base64_bytes;
 
 /// A tail has two segments. Together they are no more than a shard takes from a link in one turn.
@@ -49,6 +52,9 @@ pub(crate) struct Extract {
     /// The position of the last visible operation before those.
     pub(crate) lost: u64,
     pub(crate) rooms: Option<Box<RoomRecord>>,
+    /// The removals of other senders that may have caused those operations. A node of 0.7.0 names none.
+    #[serde(default)]
+    pub(crate) removals: Stamp,
 }
 
 /// The positions of the last operation, and of the last visible one.
@@ -70,6 +76,7 @@ struct State {
     segments: [Segment; 2],
     end: Mark,
     rooms: RoomRecord,
+    removals: Record,
     /// The last visible position that a tick has found, and when. An operation thus needs no clock.
     seen: (u64, Instant),
     linked_at: Instant,
@@ -113,6 +120,9 @@ impl Tail {
             state.rotate();
         }
         state.end.last = position;
+        if matches!(command, Command::Bulk(_)) {
+            state.removals.push(position, command);
+        }
         if let Some(target) = command.target().filter(|target| !target.local) {
             state.rooms.insert(position, &target.namespace, &target.rooms);
             state.end.visible = position;
@@ -139,13 +149,14 @@ impl Tails {
     pub(crate) fn link(&self, sender: &str, after: u64, now: Instant) -> Tail {
         let mut tails = lock(&self.0);
         let shared = tails.entry(sender.to_owned()).or_insert_with(|| {
-            let (segments, end, rooms) = Default::default();
-            Arc::new(Mutex::new(State { segments, end, rooms, seen: (0, now), linked_at: now, rotated_at: now }))
+            let ((segments, end, rooms, removals), seen) = (Default::default(), (0, now));
+            Arc::new(Mutex::new(State { segments, end, rooms, removals, seen, linked_at: now, rotated_at: now }))
         });
         let mut state = lock(shared);
         if after > state.end.last {
             state.end.last = after;
             state.rooms.forget_upto(after);
+            state.removals = Record::after(after);
             state.drop_frames();
         }
         Tail { state: shared.clone(), keeps_frames: true }
@@ -163,13 +174,20 @@ impl Tails {
     }
 
     /// For a peer that has a sender's operations up to the position `reached`.
-    pub(crate) fn extract(&self, sender: &str, reached: u64) -> Option<Extract> {
+    pub(crate) fn extract(&self, sender: &str, reached: u64, removals: Stamp) -> Option<Extract> {
         let tails = lock(&self.0);
         let state = lock(tails.get(sender)?);
         let segments = &state.segments[usize::from(state.segments[1].after.last <= reached)..];
         let (after, lost) = (segments[0].after.last, segments[0].after.visible.max(state.rooms.start()));
         let frames = Vec::from_iter(segments.iter().map(|segment| &segment.frames[..])).concat().into();
-        Some(Extract { after, upto: state.end.last, frames, lost, rooms: state.rooms.since(reached) })
+        Some(Extract { after, upto: state.end.last, frames, lost, rooms: state.rooms.since(reached), removals })
+    }
+
+    /// A sender's removals after a position, or `None` if this node has no tail of it.
+    pub(crate) fn removals(&self, sender: &str, after: u64) -> Option<Missed> {
+        let tails = lock(&self.0);
+        let state = lock(tails.get(sender)?);
+        Some(state.removals.since(after, state.end.last))
     }
 
     /// Drops old frames, and the tails whose links ended long ago.

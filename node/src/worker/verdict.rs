@@ -28,4 +28,14 @@ pub(crate) struct Findings {
     pub(crate) guarded: bool,
     /// Whether one has seen it that a stock server runs only once for a session.
     pub(crate) once: bool,
+    /// Whether they have loaded the session that the request's cookie names. Only this node needs that.
+    #[serde(skip_serializing)]
+    pub(crate) session: bool,
+}
+
+impl Findings {
+    /// The digest covers the session.
+    pub(crate) fn agree_with(&self, other: &Findings) -> bool {
+        (&self.digest, self.guarded, self.once) == (&other.digest, other.guarded, other.once)
+    }
 }

@@ -14,7 +14,7 @@ export async function start(trial) {
   const [url, adminUrl] = [`http://127.0.0.1:${port}`, `http://127.0.0.1:${adminPort}`];
   const admin = new Admin(adminUrl);
   const flags = [...(trial.level === "default" ? [] : [`--${trial.level}`]), "--"];
-  const env = { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`, PYTHONPATH: undefined };
+  const env = { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`, STARLING_ADMIN__OPEN: "true", PYTHONPATH: undefined };
   const options = { port, launcher: [installed(), "start", ...flags], env };
   /** @type {Program} */
   let run;

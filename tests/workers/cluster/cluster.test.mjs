@@ -15,23 +15,37 @@ await isolate();
 
 // Most of the time passes in the node's own waits.
 describe("instances", { concurrency: 2 }, () => {
-  for (const [protocol, port, transport] of [["udp", 17946, "quic"], ["tcp", 17947, "tcp"]]) {
-    test(`with blocked ${protocol} serve, report the port, and merge later`, async (t) => {
-      const { service, machines } = await createChat(t, 2);
-      await machines[1].block(protocol, port);
-      const env = { STARLING_WORKERS__LINKS: transport };
-      const instances = await Promise.all(machines.map((machine) => service.start(machine, { env }).ready()));
-      for (const instance of instances) {
-        await degraded(instance, new RegExp(`${protocol.toUpperCase()} port ${port}`));
-        await connect(instance);
-      }
-      await machines[1].unblock();
-      for (const instance of instances) {
-        await instance.status(({ healthy, workers }) => healthy && workers.workers.every(({ links }) => links === 2));
-      }
-      await sharesRooms(...instances);
-    });
-  }
+  test("with blocked UDP wait for a peer that replies over TCP, but not for a silent address", async (t) => {
+    const { service, machines } = await createChat(t, 2);
+    await machines[1].block("udp", 17946);
+    const first = await service.start(machines[0]).ready();
+    await degraded(first, /a firewall may block UDP port 17946/);
+    // A platform may list only the instances that are ready.
+    await service.list(machines[0]);
+    const second = service.start(machines[1]);
+    // The second such line comes when the time for silent peers has passed.
+    await second.program.printed(/(not serving clients yet.*replies over TCP but not over UDP[^]*){2}/);
+    assert.doesNotMatch(second.program.output, /serving without|the application serves/);
+    await machines[1].unblock();
+    await members(await second.ready(), 2);
+    await sharesRooms(first, second);
+  });
+
+  test("with blocked TCP serve, report the port, and merge later", async (t) => {
+    const { service, machines } = await createChat(t, 2);
+    await machines[1].block("tcp", 17947);
+    const env = { STARLING_WORKERS__LINKS: "tcp" };
+    const instances = await Promise.all(machines.map((machine) => service.start(machine, { env }).ready()));
+    for (const instance of instances) {
+      await degraded(instance, /TCP port 17947/);
+      await connect(instance);
+    }
+    await machines[1].unblock();
+    for (const instance of instances) {
+      await instance.status(({ healthy, workers }) => healthy && workers.workers.every(({ links }) => links === 2));
+    }
+    await sharesRooms(...instances);
+  });
 
   test("share rooms and jobs in the middle of a rotation, and keep the secret from the application", async (t) => {
     const { service, machines: [a, b, runner] } = await createChat(t, 3);

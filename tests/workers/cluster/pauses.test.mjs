@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { isolate } from "../../support/machines.mjs";
 import { waitFor } from "../../support/report.mjs";
@@ -14,20 +15,38 @@ const ADMIN = "127.0.0.1:3001";
 const PRINT_METRICS = `fetch("http://${ADMIN}/metrics").then((response) => response.text()).then(console.log)`;
 const cwd = fileURLToPath(new URL(".", import.meta.url));
 
-test("queries wait for a paused machine, and are counted when they go on without it", async (t) => {
-  const service = new Service({ command: script("node", "pauses"), cwd, env: { STARLING_SERVER__ADMIN_LISTEN: ADMIN } }, { test: t });
+async function start(t, options) {
+  const env = { STARLING_SERVER__ADMIN_LISTEN: ADMIN, OPTIONS: JSON.stringify(options) };
+  const service = new Service({ command: script("node", "pauses"), cwd, env }, { test: t });
   const [near, far] = await service.addMany(2);
   await service.healthy();
   const replying = (socket) => socket.on("question", (reply) => reply(true));
   const [client] = await Promise.all([near, far].map((instance) => instance.connect({}, replying)));
   const count = () => client.timeout(WAIT_MS).emitWithAck("count");
+  return { near, far, count };
+}
+
+test("queries include a machine that pauses for longer than its links last", async (t) => {
+  const { near, far, count } = await start(t, {});
+  await far.pause();
+  const early = count();
+  await near.program.printed(/the worker is silent/);
+  await sleep(12_000);
+  const late = count();
+  await sleep(500);
+  await far.resume();
+  assert.deepEqual(await Promise.all([early, late]), [[2, 1, 2], [2, 1, 2]]);
+});
+
+test("queries go on without a machine whose clients have timed out, and are counted", async (t) => {
+  const { near, far, count } = await start(t, { pingInterval: 1000, pingTimeout: 5000 });
   // The reply to this query is a sign of life.
   const beforeLastSign = performance.now();
   assert.deepEqual(await count(), [2, 1, 2]);
   await far.pause();
   await near.program.printed(/the worker is silent/);
   assert.deepEqual(await count(), [1, 0, 1]);
-  assert.ok(performance.now() - beforeLastSign >= 4500);
+  assert.ok(performance.now() - beforeLastSign >= 5500);
   await near.program.printed(/the result of fetchSockets omits worker/);
   const metrics = async () => (await near.machine.run([process.execPath, "-e", PRINT_METRICS])).stdout;
   await waitFor("three incomplete queries", async () => /^starling_worker_queries_incomplete_total 3$/m.test(await metrics()), WAIT_MS);

@@ -15,11 +15,12 @@ const isRefused = (port) =>
 async function withEndlessResponses(t, signal) {
   const app = await Application.create(t);
   app.write("server.js", server(`
+    void require("starling-worker").useStarling(io);
     app.get("/stream", (_, response) => process.on("SIGTERM", () => response.write("last")) && response.write("first "));
     app.get("/poll", () => log("polled"));
     io.on("connection", (socket) => socket.on("disconnect", () => log("left")));
     process.on("SIGTERM", () => http.close(() => process.exit(log("saved"))) && log("signal"));`));
-  await app.start(["--recover", "node", "server.js"]).serving();
+  await app.start(["node", "server.js"]).serving();
   const [client, stream, chunks] = [app.client({ transports: ["websocket"] }), await fetch(`${app.url}/stream`, { signal }), []];
   const requests = [app.page("/poll", { signal }), stream.body.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }))];
   const broken = Promise.all(requests.map((request) => assert.rejects(request)));
@@ -50,6 +51,25 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
       await app.until(() => app.log.length >= 5 * (round + 1) && clients.every(({ seen }) => seen.said.length === round + 1));
       assert.deepEqual(app.log.slice(5 * round), ["worked", "signal 2", "left", "left", "closed"]);
     }
+  });
+
+  test("with --recover it also gets its signal first, and its clients recover its last changes", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`
+      io.on("connection", (socket) => {
+        if (socket.recovered) log("recovered " + socket.data.move);
+        socket.on("disconnect", () => log("left")).on("play", async (begun) => {
+          begun();
+          await new Promise((resolve) => setTimeout(resolve, 1000));
+          socket.data.move = "e4";
+        });
+      });
+      process.on("SIGTERM", () => process.exit(log("signal " + io.sockets.sockets.size)));`));
+    await app.start(["--recover", "node", "server.js"]).serving();
+    await app.client().emitWithAck("play");
+    await app.deploy("restart");
+    await app.until(() => app.log.length === 2);
+    assert.deepEqual(app.log, ["signal 1", "recovered e4"]);
   });
 
   test("the generations of a plain process reach only their own clients", async (t) => {

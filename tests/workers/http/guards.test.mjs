@@ -85,19 +85,19 @@ describe("the guards of the HTTP server", () => {
     assert.equal((await next(ann, "disconnect"))[0], "transport close");
   });
 
-  for (const requireGuards of [false, true]) {
-    test(`a redirect ${requireGuards ? "is a refusal with requireGuards" : "gets a warning"}`, async () => {
+  for (const requireGuards of [false, undefined]) {
+    test(`a redirect ${requireGuards === false ? "is skipped without requireGuards" : "is a refusal"}`, async () => {
       const io = guarded((_request, response) => response.writeHead(301, { location: "https://chat.test/" }).end());
       const worker = await startWorker(nodes, who, { io, requireGuards });
       const { status } = await handshake({ redirect: "manual" });
-      assert.deepEqual([status, codes(worker)], requireGuards ? [301, []] : [200, ["guard_skipped"]]);
+      assert.deepEqual([status, codes(worker)], [requireGuards === false ? 200 : 301, ["guard_skipped"]]);
     });
   }
 
-  test("a check of client certificates is reported at the start", async () => {
+  test("a check of client certificates ends the start", async () => {
     const create = () => new Server(createSecureServer({ requestCert: true }));
-    await assert.rejects(useStarling(create(), { url: nodes[0].admin, requireGuards: true }), /client certificates/);
-    assert.deepEqual(codes(await startWorker(nodes, who, { io: create() })), ["guard_skipped"]);
+    await assert.rejects(useStarling(create(), { url: nodes[0].admin }), /client certificates/);
+    assert.deepEqual(codes(await startWorker(nodes, who, { io: create(), requireGuards: false })), ["guard_skipped"]);
   });
 
   test("a move does not spend a ticket again", async () => {

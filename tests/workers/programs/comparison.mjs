@@ -3,9 +3,10 @@
 import { inspect, isDeepStrictEqual } from "node:util";
 import fc from "fast-check";
 import { Deployment } from "./deployment.mjs";
-import { programs } from "./generate.mjs";
+import { outagePrograms, programs } from "./generate.mjs";
+import { around, faultOf, mayLoseRemote, Outage } from "./outage.mjs";
 import { Session } from "./session.mjs";
-import { LANES } from "./values.mjs";
+import { LANES, OUTAGE_LANES } from "./values.mjs";
 
 /** @typedef {import("./generate.mjs").Program} Program */
 
@@ -15,7 +16,7 @@ const SHRINK_MS = 60_000;
 const show = (value) => inspect(value, { depth: null, breakLength: Infinity, compact: true, maxStringLength: 400 });
 /** @param {Program} program */
 const listing = ({ users, steps }) =>
-  [...users.map((user, n) => `user ${n}: ${JSON.stringify(user)}`), ...steps.map((step, n) => `step ${n + 1}: ${JSON.stringify(step)}`)].join("\n");
+  [...users.map((user, n) => `user ${n}: ${JSON.stringify(user)}`), ...steps.map((step, n) => `step ${n + 1}: ${JSON.stringify({ ...step, outage: undefined })}`)].join("\n");
 
 /** Describes the first observation that differs from that on stock servers. @param {any[]} stock @param {any[]} actual @param {string} mode */
 function differenceOf(stock, actual, mode) {
@@ -29,15 +30,18 @@ function differenceOf(stock, actual, mode) {
 export class Comparison {
   #language;
   #deployments;
-  #totals = { programs: 0, steps: 0, events: 0 };
+  #totals = { programs: 0, steps: 0, events: 0, closed: 0, delays: [] };
 
   /** @param {string} language @param {{ modes?: string[], starling?: string }} [options] `starling` is a result of `installed`. */
-  constructor(language, { modes = ["keep", "mesh"], starling } = {}) {
+  constructor(language, { modes = ["keep", "mesh", "routed"], starling } = {}) {
     this.#language = language;
     this.#deployments = ["stock", ...modes].map((mode) => new Deployment(language, { mode, starling }));
   }
 
-  /** What has been compared so far. The events are those that the users of the stock servers have received. */
+  /**
+   * What has been compared so far. The events are those that the users of the stock servers have received. `closed` counts
+   * the users that only an outage has disconnected, and `delays` are those of `Outage`.
+   */
   get totals() {
     return { ...this.#totals };
   }
@@ -53,7 +57,7 @@ export class Comparison {
 
   /** Runs a program in one mode, and returns its observations. @param {string} mode @param {Program} program @param {number} [lane] */
   async observe(mode, program, lane = 0) {
-    const deployment = this.#deployments.find((each) => each.mode === mode);
+    const deployment = this.#deployments.find((each) => each.name === mode);
     return new Session(deployment, lane).run(program).catch((cause) => {
       const problems = deployment.output.split("\n").filter((line) => / WARN | ERROR |Warning|Error|Cannot/.test(line));
       throw new Error([listing(program), `In the mode ${mode}: ${cause.message}`, ...problems.slice(-5)].join("\n"), { cause });
@@ -62,11 +66,54 @@ export class Comparison {
 
   /** Returns the description of a difference, or an empty string. @param {Program} program @param {number} [lane] */
   async compare(program, lane) {
-    const [stock, ...others] = await Promise.all(this.#deployments.map(({ mode }) => this.observe(mode, program, lane)));
+    // A new process would get other keys, and a blocked one would hold up the users of other instances.
+    const needsOwnNode = program.steps.some(({ step }) => step === "replace" || step === "cross");
+    const modes = this.#deployments.map(({ name }) => name).filter((name) => name !== "routed" || !needsOwnNode);
+    const [stock, ...others] = await Promise.all(modes.map((mode) => this.observe(mode, program, lane)));
+    this.#count(program, stock);
+    return others.flatMap((actual, n) => differenceOf(stock, actual, modes[n + 1]) ?? []).join("\n");
+  }
+
+  /**
+   * Runs programs of turns at the same time, during one fault. Returns the description of each wrong result.
+   * @param {Program[]} programs @param {import("./outage.mjs").Fault} fault
+   */
+  async compareDuring(programs, fault) {
+    const placed = programs.map((program) => around(program, fault));
+    const stock = await Promise.all(placed.map(async (program, lane) => this.#count(program, await this.observe("stock", program, lane))));
+    const compareOn = async (/** @type {Deployment} */ deployment) => {
+      const outage = new Outage(deployment, fault, placed.length);
+      const run = ({ users, steps }, lane) => this.observe(deployment.name, { users, steps: [{ step: "outage", turns: steps, outage }] }, lane);
+      const observed = await Promise.all(placed.map(run));
+      await deployment.healthy();
+      this.#totals.delays.push(...outage.delays);
+      return placed.flatMap((program, lane) => {
+        const problems = observed[lane][1].users.flatMap((actual, user) => {
+          const [expected, { instance }] = [stock[lane].slice(0, -1).map(({ users }) => users[user]), program.users[user]];
+          const problem = faultOf(expected, actual, deployment.name === "routed" && mayLoseRemote(program, fault, user, deployment.nodeOf(instance, user)));
+          if (actual.reason && !expected.at(-1).reason) this.#totals.closed++;
+          return problem ? `In the mode ${deployment.name}, during ${JSON.stringify(fault)}, user ${user} ${problem}` : [];
+        });
+        return problems.length > 0 ? [listing(program), ...problems].join("\n") : [];
+      });
+    };
+    return (await Promise.all(this.#deployments.filter(({ mode }) => mode === "mesh").map(compareOn))).flat();
+  }
+
+  /** Throws if a program has a wrong result during one of the faults, which share `count` programs. @param {{ seed: number, count: number, faults: import("./outage.mjs").Fault[] }} search */
+  async searchOutages({ seed, count, faults }) {
+    const [all, reports] = [fc.sample(outagePrograms(this.#language), { seed, numRuns: count, unbiased: true }), []];
+    if (count > faults.length * OUTAGE_LANES) throw new Error(`only ${OUTAGE_LANES} programs can share a fault`);
+    for (const [n, fault] of faults.entries()) reports.push(...(await this.compareDuring(all.filter((_, at) => at % faults.length === n), fault)));
+    if (reports.length > 0) throw new Error(`${this.#language} has ${reports.length} wrong results with seed ${seed}.\n\n${reports.slice(0, 10).join("\n\n")}`);
+  }
+
+  /** Returns `stock`. @param {Program} program @param {any[]} stock */
+  #count(program, stock) {
     this.#totals.programs++;
     this.#totals.steps += program.steps.length;
     this.#totals.events += stock.flatMap(({ users }) => users.flatMap(({ events }) => events)).filter(([name]) => name !== "disconnect").length;
-    return others.flatMap((actual, n) => differenceOf(stock, actual, this.#deployments[n + 1].mode) ?? []).join("\n");
+    return stock;
   }
 
   /** Throws if one of the programs of a seed differs. @param {{ seed: number, count: number, special?: import("./generate.mjs").Special }} search */

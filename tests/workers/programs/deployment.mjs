@@ -1,12 +1,14 @@
 // Three instances of server.mjs or server.py in one mode, each with a client in /control. Many programs share them.
 
 import { EventEmitter } from "node:events";
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { programOf } from "../../support/service/release.mjs";
 import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
 import { until } from "../../support/wait.mjs";
-import { INSTANCES, LANES, namespaceIn, STORED } from "./values.mjs";
+import { INSTANCES, namespaceIn, OUTAGE_LANES, STORED } from "./values.mjs";
 
 /**
  * @typedef {import("socket.io-client").Socket} Socket
@@ -19,7 +21,9 @@ const cwd = fileURLToPath(new URL(".", import.meta.url));
  * retransmissions can be further apart than a node waits for a cause.
  */
 const STALL_MS = { pause: 400, loss: 150 };
-const NAMESPACES = Array.from({ length: LANES }, (_, lane) => [namespaceIn(lane, "/"), namespaceIn(lane, "/other")]).join();
+const NAMESPACES = Array.from({ length: OUTAGE_LANES }, (_, lane) => [namespaceIn(lane, "/"), namespaceIn(lane, "/other")]).join();
+/** The modes that are the mesh with other settings. */
+const VARIANTS = { routed: { STARLING_WORKERS__ROUTE_BY: "query:key" }, tcp: { STARLING_WORKERS__LINKS: "tcp" } };
 
 /** Resolves when a client has received a barrier, or is disconnected. @param {Socket} socket @param {number} number */
 function passed(socket, number) {
@@ -40,11 +44,15 @@ export class Deployment {
   #slots = [];
   #departures = new EventEmitter();
   #barriers = 0;
+  /** @type {string[]} in the mode `routed`, a key for the process of each instance */
+  #keys = [];
 
-  /** @param {string} language @param {Release} release */
+  /** @param {string} language @param {Release} release Its mode can be one of `VARIANTS`. */
   constructor(language, release) {
-    const env = { NAMESPACES, STARLING_WORKERS__HISTORY: release.mode === "mesh" ? STORED : undefined };
-    this.#service = new Service({ command: script(language, "server"), cwd, env, ...release });
+    const mode = release.mode in VARIANTS ? "mesh" : release.mode;
+    const env = { NAMESPACES, STARLING_WORKERS__HISTORY: mode === "mesh" ? STORED : undefined, ...VARIANTS[release.mode] };
+    this.name = release.mode;
+    this.#service = new Service({ command: script(language, "server"), cwd, env, ...release, mode });
   }
 
   get mode() {
@@ -63,11 +71,18 @@ export class Deployment {
     this.#slots = await Promise.all(instances.map((instance) => this.#admit(instance)));
     await this.#service.healthy();
     await this.#awaitSubscriptions();
+    if (this.name === "routed") await this.#findKeys();
   }
 
-  /** @param {number} slot @param {object} options @param {(socket: Socket) => void} prepare */
-  connect(slot, options, prepare) {
-    return this.#slots[slot].instance.connect({ ...options, timeout: WAIT_MS }, prepare);
+  /** The instance to which a user connects in order to reach the process of `slot`. @param {number} slot @param {number} user */
+  nodeOf(slot, user) {
+    return this.name === "routed" ? (slot + user) % INSTANCES : slot;
+  }
+
+  /** @param {number} slot @param {number} user @param {object} options @param {(socket: Socket) => void} prepare */
+  connect(slot, user, options, prepare) {
+    const query = this.name === "routed" ? { key: this.#keys[slot] } : {};
+    return this.#slots[this.nodeOf(slot, user)].instance.connect({ ...options, query, timeout: WAIT_MS }, prepare);
   }
 
   /** Resolves to the reason and the rooms that the application sees when a socket disconnects. @param {string} id */
@@ -107,6 +122,57 @@ export class Deployment {
     return replies;
   }
 
+  /**
+   * Blocks an instance's process at the start of its request, until the next instance has completed another one.
+   * Returns both replies when their effects have reached every instance and these clients.
+   * @param {number} slot @param {object} blocked @param {object} other @param {Socket[]} clients
+   */
+  async cross(slot, blocked, other, clients) {
+    const gate = mkdtempSync(join(tmpdir(), "starling-gate-"));
+    const reply = this.request(slot, "act", { ...blocked, gate }, clients);
+    const [number, [sender, witness]] = [++this.#barriers, [1, 2].map((n) => this.#slots[(slot + n) % INSTANCES].control)];
+    const barriers = [...clients, this.#slots[slot].control].map((socket) => passed(socket, number));
+    // A node serves the clients of its blocked process, so they show when it has applied the other request.
+    const arrival = this.mode === "mesh" ? barriers.at(-1) : passed(witness, number);
+    let others;
+    try {
+      await until(() => existsSync(join(gate, "blocked")), WAIT_MS, () => "the process to block");
+      [others] = await Promise.all([sender.emitWithAck("act", { ...other, number }), arrival]);
+    } finally {
+      rmSync(gate, { recursive: true });
+    }
+    const [own] = await Promise.all([reply, ...barriers]);
+    // The blocked process may have replied before it read the other's changes.
+    await this.request(slot, "act", { ...blocked, operations: [] }, clients);
+    return [...own, ...others];
+  }
+
+  /**
+   * Takes a turn during an outage. It ends when its effects have reached the two instances that run.
+   * @param {import("./outage.mjs").Outage} outage @param {number} slot @param {string} name @param {object} request
+   */
+  async turn({ fault, delays }, slot, name, request) {
+    const [number, began, controls] = [++this.#barriers, performance.now(), this.#slots.map(({ control }) => control)];
+    if (fault.kind === "split" && slot === (fault.instance + 2) % INSTANCES && name === "act") {
+      void passed(controls[fault.instance], number).then(() => delays.push(performance.now() - began));
+    }
+    const arrivals = controls.filter((_, at) => at !== fault.instance).map((control) => passed(control, number));
+    await Promise.all([controls[slot].emitWithAck(name, { ...request, number }), ...arrivals]);
+  }
+
+  /** Returns the function that ends the fault. @param {import("./outage.mjs").Fault} fault */
+  async disturb({ kind, instance }) {
+    const [machine, next] = [instance, (instance + 1) % INSTANCES].map((slot) => this.#slots[slot].instance.machine);
+    if (kind === "pause") await machine.signal("STOP");
+    else if (kind === "split") await machine.cutFrom(next);
+    else await machine.block("udp").then(() => machine.block("tcp"));
+    return () => (kind === "pause" ? machine.signal("CONT") : machine.unblock());
+  }
+
+  healthy() {
+    return this.#service.healthy();
+  }
+
   /** Returns the function that ends the fault. @param {import("../../support/machines.mjs").Machine} machine @param {"pause" | "loss"} fault */
   async #stall(machine, fault) {
     await (fault === "pause" ? machine.signal("STOP") : machine.block(this.mode === "mesh" ? "udp" : "tcp"));
@@ -144,6 +210,15 @@ export class Deployment {
     const control = await instance.connect({ namespace: "/control", timeout: WAIT_MS });
     control.on("left", (id, departure) => this.#departures.emit(id, departure));
     return { instance, control };
+  }
+
+  async #findKeys() {
+    const { instance } = this.#slots[0];
+    for (let key = 0; Object.keys(this.#keys).length < INSTANCES; key++) {
+      const socket = await instance.connect({ namespace: "/control", transports: ["websocket"], query: { key }, timeout: WAIT_MS });
+      this.#keys[await socket.emitWithAck("slot")] ??= String(key);
+      socket.disconnect();
+    }
   }
 
   /** python-socketio subscribes to Redis in the background, after its first client has connected. */

@@ -9,9 +9,9 @@ import { below, eventName, FAMILIES, INSTANCES, payload, STORED, userId, USERS }
  * @typedef {{ op: string } & Record<string, any>} Operation A call that server.mjs or server.py makes.
  * @typedef {{ step: string } & Record<string, any>} Step What session.mjs does before it lets the instances settle.
  * @typedef {{ users: Record<string, any>[], steps: Step[] }} Program
- * @typedef {"replace" | "chain"} Special A step that concerns a whole instance, so that its program runs alone.
+ * @typedef {"replace" | "chain" | "cross"} Special A step that concerns a whole instance, so that its program runs alone.
  * @typedef {import("./values.mjs").Family} Family
- * @typedef {Record<"joinable" | "inHandler" | "alone" | "inJob" | "inChain" | "atBoot" | "atListening", fc.Arbitrary<any>>} Vocabulary
+ * @typedef {Record<"invitation" | "removal" | "message" | "joinable" | "inHandler" | "alone" | "inJob" | "inChain" | "atBoot" | "atListening" | "crossing", fc.Arbitrary<any>>} Vocabulary
  */
 
 /** @param {fc.Arbitrary<any>} item @param {number} minLength @param {number} maxLength */
@@ -30,6 +30,10 @@ const roomOf = (unusual) => fc.constantFrom("a", STORED, ...unusual);
 const roomOrUser = (unusual) => weighted([5, roomOf(unusual)], [1, userId]);
 /** @param {fc.Arbitrary<any>} room */
 const recipients = (room) => weighted([3, list(room, 1, 1)], [2, list(room, 0, 3)]);
+/** One call during an outage. The instances alternate, unless a turn is shifted. @param {fc.Arbitrary<any>} operation */
+const turnOf = (operation, mayBeJob = false) => step("turn", { by: mayBeJob ? mostly("act", "job") : fc.constant("act"), shift: mostly(0, 1), operation });
+/** The same in the process of a user. @param {fc.Arbitrary<any>} operation */
+const ownTurnOf = (operation, user = below(USERS)) => step("turn", { by: fc.constant("act"), user, operation });
 
 /** @param {Family} family @returns {Vocabulary} */
 function nodeVocabulary({ shared = [], empty = [], local = [] }) {
@@ -48,6 +52,14 @@ function nodeVocabulary({ shared = [], empty = [], local = [] }) {
   const query = fc.oneof(op("fetchSockets", target), op("emitWithAck", { ...target, ...event }), op("serverSideEmit"));
   const detached = weighted([3, emit], [1, bulk(bulkTarget)]);
   return {
+    invitation: turnOf(op("socketsJoin", { to: list(userId, 1, 2), rooms }), true),
+    removal: weighted(
+      [6, turnOf(op("socketsLeave", { to: recipients(roomOrUser(shared)), rooms }), true)],
+      [1, turnOf(op("disconnectSockets", { to: list(roomOrUser(shared), 1, 1), close: fc.boolean() }), true)],
+      [2, ownTurnOf(op("leave", { room: roomOf(shared) }))],
+      [1, ownTurnOf(fc.oneof(op("disconnect"), op("needless", { room: roomOf(shared) })))],
+    ),
+    message: turnOf(op("emit", { to: recipients(roomOrUser(shared)) }), true),
     joinable: roomOf([...shared, ...local]),
     inHandler: weighted(
       [10, op("emit", { ...target, ...scope, ...event, compress: fc.boolean() })],
@@ -64,6 +76,13 @@ function nodeVocabulary({ shared = [], empty = [], local = [] }) {
     inChain: detached,
     atBoot: detached,
     atListening: weighted([2, detached], [1, query]),
+    crossing: fc.tuple(userId, rooms, fc.boolean()).chain(([user, changed, anew]) =>
+      fc.record({
+        user: fc.constant(user.is),
+        needless: fc.constant(changed.map((room) => ({ op: "needless", room, anew }))),
+        operations: list(fc.record({ op: fc.constantFrom("socketsJoin", "socketsLeave"), to: fc.constantFrom([user], changed, []), rooms: fc.constant(changed) }), 1, 2),
+      }),
+    ),
   };
 }
 
@@ -71,15 +90,24 @@ function nodeVocabulary({ shared = [], empty = [], local = [] }) {
 function pythonVocabulary({ shared = [] }) {
   const event = { event: eventName, args: payload.filter((args) => args.length !== 1 || args[0] !== null) };
   const room = roomOf(shared);
-  const target = { to: recipients(roomOrUser(shared)), skip: list(userId, 0, 2) };
+  const sid = weighted([5, userId], [1, room.filter((name) => typeof name === "string")]);
+  const target = { to: recipients(roomOrUser(shared)), skip: list(sid, 0, 2) };
   const detached = weighted(
     [10, op("emit", { ...target, ...event })],
-    [4, op("enter_room", { sid: userId, room })],
-    [3, op("leave_room", { sid: userId, room })],
+    [4, op("enter_room", { sid, room })],
+    [3, op("leave_room", { sid, room })],
     [2, op("close_room", { room })],
-    [1, op("disconnect", { sid: userId })],
+    [1, op("disconnect", { sid })],
   );
   return {
+    invitation: turnOf(op("enter_room", { sid: userId, room })),
+    removal: weighted(
+      [5, turnOf(op("leave_room", { sid: userId, room }))],
+      [3, turnOf(op("close_room", { room }))],
+      [1, turnOf(op("disconnect", { sid: userId }))],
+      [1, userId.chain((user) => ownTurnOf(op("needless", { sid: fc.constant(user), room }), fc.constant(user.is)))],
+    ),
+    message: turnOf(op("emit", { to: recipients(roomOrUser(shared)) }), true),
     joinable: room,
     inHandler: weighted([9, detached], [1, op("emit", { ...target, ...event, ignore_queue: fc.constant(true) })]),
     // An earlier operation could disconnect the user, and the call would wait for its timeout. The client's ack repeats
@@ -89,6 +117,13 @@ function pythonVocabulary({ shared = [] }) {
     inChain: detached,
     atBoot: detached,
     atListening: detached,
+    crossing: fc.tuple(userId, room).chain(([user, changed]) =>
+      fc.record({
+        user: fc.constant(user.is),
+        needless: fc.constant([{ op: "needless", sid: user, room: changed }]),
+        operations: list(fc.constantFrom({ op: "enter_room", sid: user, room: changed }, { op: "leave_room", sid: user, room: changed }, { op: "close_room", room: changed }), 1, 2),
+      }),
+    ),
   };
 }
 
@@ -98,8 +133,14 @@ function storingLast(turns) {
   return turns.map((turn, n) => (n < turns.length - 1 ? { ...turn, operations: turn.operations.map(unstored) } : turn));
 }
 
+/** The events after a crossing show in which rooms the node has the user. @param {Record<string, any>} crossing @returns {Step[]} */
+function crossingSteps(crossing) {
+  const operations = crossing.needless.map(({ room }, n) => ({ op: "emit", to: [room], event: "event", args: [n] }));
+  return [{ step: "cross", ...crossing }, { step: "act", user: crossing.user, operations }];
+}
+
 /** @param {Vocabulary} vocabulary @param {Special | undefined} special @param {fc.Arbitrary<string>} transport @returns {fc.Arbitrary<Program>} */
-function programOf({ joinable, inHandler, alone, inJob, inChain, atBoot, atListening }, special, transport) {
+function programOf({ joinable, inHandler, alone, inJob, inChain, atBoot, atListening, crossing }, special, transport) {
   const [user, instance] = [below(USERS), below(INSTANCES)];
   const arrival = { instance, namespace: mostly("/", "/other"), transport, rooms: list(joinable, 0, 3) };
   const ordinary = weighted(
@@ -117,10 +158,26 @@ function programOf({ joinable, inHandler, alone, inJob, inChain, atBoot, atListe
   });
   const turn = weighted([5, fc.record({ by: fc.constant("act"), operations: list(inChain, 1, 2) })], [1, fc.record({ by: fc.constant("job"), operations: list(inJob, 1, 2) })]);
   const chain = step("chain", { instance, fault: mostly("pause", "loss"), turns: list(turn, 3, 8).map(storingLast) });
-  const around = (/** @type {fc.Arbitrary<Step>} */ middle, /** @type {number} */ after) =>
+  const around = (/** @type {fc.Arbitrary<Step | Step[]>} */ middle, /** @type {number} */ after) =>
     fc.tuple(list(ordinary, 0, 2), middle, list(ordinary, 0, after)).map((parts) => parts.flat());
-  const steps = special ? { replace: around(replacement, 5), chain: around(chain, 1) }[special] : list(ordinary, 1, 10);
+  const cross = around(list(crossing.map(crossingSteps), 1, 3).map((pairs) => pairs.flat()), 1);
+  const steps = special ? { replace: around(replacement, 5), chain: around(chain, 1), cross }[special] : list(ordinary, 1, 10);
   return fc.record({ steps, users: list(fc.record(arrival), USERS, USERS) });
+}
+
+/**
+ * Programs whose steps are all turns: a few invitations, and then removals with events between them. An invitation
+ * could overtake an earlier event, so none follows one.
+ * @param {string} language @returns {fc.Arbitrary<Program>}
+ */
+export function outagePrograms(language) {
+  const programOfFamily = (/** @type {Family} */ family) => {
+    const { invitation, removal, message } = (language === "node" ? nodeVocabulary : pythonVocabulary)(family);
+    const users = list(fc.record({ instance: below(INSTANCES), rooms: list(roomOf(family.shared ?? []), 1, 4) }), USERS, USERS);
+    const steps = fc.tuple(list(invitation, 0, 2), list(fc.tuple(removal, list(message, 1, 3)), 1, 3));
+    return fc.record({ users, steps: steps.map((parts) => parts.flat(3)) });
+  };
+  return fc.oneof(...FAMILIES[language].map(programOfFamily));
 }
 
 /** @param {string} language @param {Special} [special] @returns {fc.Arbitrary<Program>} */

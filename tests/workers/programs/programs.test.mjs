@@ -39,8 +39,28 @@ function changeAfterDisconnect(disconnect, change) {
   return { users: [at(0, "a", "b"), at(1), at(2, "a", "b"), at(0, "a", "b")], steps: [{ step: "chain", instance: 2, fault: "pause", turns }] };
 }
 
+/** User 0 repeats its join of "a" and its leave of "b", while another instance removes it from "a" and adds it to "b". */
+function needlessChanges(fields, leave, join) {
+  const cross = (room, call) => ({ step: "cross", user: 0, needless: [{ op: "needless", room, ...fields }], operations: [call] });
+  return { users: [at(0, "a")], steps: [cross("a", leave), cross("b", join), ...toEach("a", "b")] };
+}
+
+const bulk = (op, to, ...rooms) => ({ op, to: [to], rooms });
+const LIKE_SID = "twenty-letters-long_";
+
 const REGRESSIONS = {
   node: {
+    "a needless join or leave crosses a bulk call": needlessChanges({}, bulk("socketsLeave", id(0), "a"), bulk("socketsJoin", id(0), "b")),
+    "a leave and a join cross a bulk call together": needlessChanges({ anew: true }, bulk("socketsLeave", id(0), "a"), bulk("socketsJoin", id(0), "b")),
+    "a number is not the room of its text": {
+      users: [at(0, 7), at(1, "7", "a"), at(1, 7, "7"), at(2, 7, "a")],
+      steps: [
+        ...toEach(7, "7"),
+        act(emit(7, "a"), emit("7", "b"), { ...emit(), except: [7] }, { ...emit("7"), except: [7] }, fetchSockets(7), fetchSockets("7")),
+        act(bulk("socketsLeave", "a", 7), bulk("socketsJoin", "7", 8), emit(7), emit("7"), emit(8), emit("8")),
+        job(bulk("socketsLeave", 8, "7"), emit(7), emit("7"), { op: "disconnectSockets", to: ["8"] }),
+      ],
+    },
     "a process learns of a disconnect before its effects": changeAfterDisconnect(
       [{ op: "disconnectSockets", to: ["a"], close: true }],
       [{ op: "socketsLeave", to: ["b"], rooms: ["a"] }],
@@ -75,6 +95,18 @@ const REGRESSIONS = {
     ),
   },
   python: {
+    "a needless join or leave crosses a bulk call": needlessChanges({ sid: id(0) }, { op: "leave_room", sid: id(0), room: "a" }, { op: "enter_room", sid: id(0), room: "b" }),
+    "equal values are one room": {
+      users: [at(0, 1), at(1, true), at(1, special("float", 1)), at(2, special("enum", 1))],
+      steps: [...toEach(1, true, special("float", 1), special("enum", 1)), act({ op: "leave_room", sid: id(1), room: 1 }, emit(true))],
+    },
+    "a room with the form of a socket id is no socket": {
+      users: [at(0, LIKE_SID), at(1, LIKE_SID, "a")],
+      steps: [
+        act({ op: "enter_room", sid: LIKE_SID, room: "b" }, { op: "leave_room", sid: LIKE_SID, room: "a" }, { op: "disconnect", sid: LIKE_SID }),
+        ...[act, job].map((step) => step({ ...emit(), skip: [LIKE_SID] }, { ...emit(), skip: ["a"] })),
+      ],
+    },
     "a process learns of a disconnect before its effects": changeAfterDisconnect(
       [0, 3].map((user) => ({ op: "disconnect", sid: id(user) })),
       [0, 3].map((user) => ({ op: "enter_room", sid: id(user), room: "c" })),
@@ -105,6 +137,7 @@ for (const language of LANGUAGES) {
       await comparison.search({ seed: 1, count: 40 });
       await comparison.search({ seed: 1, count: 1, special: "replace" });
       await comparison.search({ seed: 1, count: 5, special: "chain" });
+      await comparison.search({ seed: 1, count: 5, special: "cross" });
       assert.ok(comparison.totals.events > comparison.totals.programs);
     });
 
@@ -113,8 +146,8 @@ for (const language of LANGUAGES) {
     }
 
     test("the comparison reports a documented difference", async () => {
-      const [joined, addressed] = language === "node" ? ["7", special("named", "7")] : [1, true];
-      const difference = await comparison.compare({ users: [at(0, joined)], steps: [act(emit(addressed))] });
+      const [joined, addressed] = language === "node" ? ["7", [special("named", "7")]] : ["a", [null, "b"]];
+      const difference = await comparison.compare({ users: [at(0, joined)], steps: [act(emit(...addressed))] });
       assert.match(difference, /After step 1, user 0:\n {2}stock: .*\n {2}mesh: /);
     });
   });

@@ -2,6 +2,7 @@
 //
 // A client in /control sends the operations. STARTUP has those that a new instance makes before any client connects.
 
+import { existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { Server } from "socket.io";
 
@@ -26,8 +27,14 @@ function revive(value) {
   return value.$ ? SPECIAL[value.$](value.is) : Object.fromEntries(Object.entries(value).map(([key, item]) => [key, revive(item)]));
 }
 
-/** A number has the label of its text, because the two are one room. @param {Iterable<unknown>} rooms */
-const labels = (rooms) => [...new Set(Array.from(rooms, (room) => JSON.stringify(typeof room === "number" ? String(room) : room) ?? "undefined"))];
+/** @param {Iterable<unknown>} rooms */
+const labels = (rooms) => [...new Set(Array.from(rooms, (room) => JSON.stringify(room) ?? "undefined"))];
+
+/** Keeps the process from reading any input until the folder is gone. @param {string} gate */
+function block(gate) {
+  writeFileSync(`${gate}/blocked`, "");
+  while (existsSync(gate)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+}
 
 const http = createServer();
 const io = new Server(http);
@@ -56,6 +63,12 @@ function select(namespace, socket, { to, except = [], fromSocket, local, volatil
   return volatile ? operator.volatile : operator;
 }
 
+/** Joins or leaves a room without a change. With `anew`, the opposite call comes first. @param {Record<string, any>} context */
+function needless({ socket, room, anew }) {
+  const calls = socket?.rooms.has(room) ? ["leave", "join"] : ["join", "leave"];
+  for (const call of calls.slice(anew ? 0 : 1)) socket?.[call](room);
+}
+
 /** @type {Record<string, (context: Record<string, any>) => unknown>} */
 const CALLS = {
   emit: ({ selected, event, args }) => void selected.emit(event, ...args),
@@ -63,6 +76,7 @@ const CALLS = {
   reply: ({ socket, event, args, withAck }) => (withAck ? socket?.emitWithAck(event, ...args) : void socket?.emit(event, ...args)),
   join: ({ socket, rooms, awaited }) => (awaited ? socket?.join(rooms) : void socket?.join(rooms)),
   leave: ({ socket, room, awaited }) => (awaited ? socket?.leave(room) : void socket?.leave(room)),
+  needless,
   disconnect: ({ socket, close }) => void socket?.disconnect(close),
   socketsJoin: ({ selected, rooms }) => selected.socketsJoin(rooms),
   socketsLeave: ({ selected, rooms }) => selected.socketsLeave(rooms),
@@ -117,8 +131,10 @@ function emitItem() {
 }
 
 control.on("connection", (socket) => {
+  socket.on("slot", (reply) => reply(SLOT));
   socket.on("barrier", (number) => barrier(io, number));
-  socket.on("act", async ({ namespace, id, operations, number }, reply) => {
+  socket.on("act", async ({ namespace, id, operations, number, gate }, reply) => {
+    if (gate) block(gate);
     reply(await perform(io.of(namespace), revive(operations), id));
     barrier(io, number, namespace);
   });

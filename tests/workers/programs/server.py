@@ -5,6 +5,8 @@ import enum
 import functools
 import json
 import os
+import time
+from pathlib import Path
 from typing import Any
 
 import socketio
@@ -14,7 +16,7 @@ Json = dict[str, Any]
 
 STREAM_SECONDS = 0.01
 Level = enum.IntEnum("Level", ["LOW", "HIGH"])
-SPECIAL = {"bytes": bytes.fromhex, "long": lambda length: "x" * length, "enum": Level}
+SPECIAL = {"bytes": bytes.fromhex, "long": lambda length: "x" * length, "enum": Level, "float": float}
 CONTROL = "/control"
 
 url = os.environ.get("REDIS_URL")
@@ -57,6 +59,8 @@ def one_or_list(items: list[object]) -> object:
 async def call(sender: Any, namespace: str, op: str, **fields: Any) -> object:
     if op == "call":
         return await sender.call(fields["event"], tuple(fields["args"]), to=fields["sid"], namespace=namespace)
+    if op == "needless":
+        op = "enter_room" if fields["room"] in sender.rooms(fields["sid"], namespace) else "leave_room"
     if op == "emit":
         event, data = fields.pop("event"), tuple(fields.pop("args"))
         to, skipped = one_or_list(fields.pop("to")), one_or_list(fields.pop("skip", []))
@@ -79,6 +83,18 @@ async def barrier(sender: Any, number: int, namespace: str = "/") -> None:
         await sender.emit("barrier", number, namespace=name)
 
 
+def label(room: object) -> str:
+    """Equal values have one label, because a table keeps whichever came first."""
+    return json.dumps(float(room) if isinstance(room, int) else room)
+
+
+def block(gate: Path) -> None:
+    """Keeps the process from reading any input until the folder is gone."""
+    (gate / "blocked").touch()
+    while gate.exists():
+        time.sleep(0.005)
+
+
 def serve(namespace: str) -> None:
     @sio.event(namespace=namespace)
     async def connect(sid: str, environ: Json, auth: Json) -> None:
@@ -87,11 +103,16 @@ def serve(namespace: str) -> None:
 
     @sio.event(namespace=namespace)
     def rooms(sid: str) -> list[str]:
-        return [json.dumps(room) for room in sio.rooms(sid, namespace)]
+        return [label(room) for room in sio.rooms(sid, namespace)]
 
     @sio.event(namespace=namespace)
     async def disconnect(sid: str, reason: str) -> None:
         await sio.emit("left", (sid, {"reason": reason, "rooms": rooms(sid)}), namespace=CONTROL, ignore_queue=True)
+
+
+@sio.on("slot", namespace=CONTROL)
+def on_slot(sid: str) -> str:
+    return os.environ["SLOT"]
 
 
 @sio.on("barrier", namespace=CONTROL)
@@ -101,6 +122,8 @@ async def on_barrier(sid: str, number: int) -> None:
 
 @sio.on("act", namespace=CONTROL)
 async def on_act(sid: str, request: Json) -> list[object]:
+    if "gate" in request:
+        block(Path(request["gate"]))
     results = await perform(sio, request["namespace"], request["operations"])
     await barrier(sio, request["number"], request["namespace"])
     return results

@@ -1,6 +1,6 @@
 // Runs one program on one deployment, and records what the users and the application observe in each step.
 
-import { namespaceIn } from "./values.mjs";
+import { INSTANCES, namespaceIn } from "./values.mjs";
 
 /**
  * @typedef {import("./generate.mjs").Step} Step
@@ -45,7 +45,7 @@ export class Session {
   /** @type {Map<string, string>} for each socket id, a name that is the same in all deployments */
   #names = new Map();
 
-  /** @param {import("./deployment.mjs").Deployment} deployment @param {number} lane Only lane 0 can replace or stall an instance. */
+  /** @param {import("./deployment.mjs").Deployment} deployment @param {number} lane Only lane 0 can replace, stall or block an instance. */
   constructor(deployment, lane) {
     this.#lane = lane;
     this.#deployment = deployment;
@@ -87,9 +87,33 @@ export class Session {
         const turns = step.turns.map(({ by, operations }) => [by, this.#withIds({ namespace, operations })]);
         return (await this.#deployment.chain(step.instance, step.fault, turns, this.#clientsIn(namespace))).flat();
       }
+      case "cross": {
+        const { id, namespace, instance } = user;
+        const [own, other] = [step.needless, step.operations].map((operations) => this.#withIds({ namespace, operations }));
+        return this.#deployment.cross(instance, { ...own, id }, other, this.#clientsIn(namespace));
+      }
+      case "turn":
+        return void (await this.#request(step.instance, step.by, this.#requestOf(step)));
+      case "outage":
+        return this.#outlast(step.outage, step.turns);
       default:
         throw new Error(`${step.step} is not a step`);
     }
+  }
+
+  /** @param {Step} turn */
+  #requestOf({ user, operation }) {
+    return { namespace: namespaceIn(this.#lane, "/"), id: this.#users[user]?.id, operations: [operation] };
+  }
+
+  /** @param {import("./outage.mjs").Outage} outage @param {Step[]} turns */
+  async #outlast(outage, turns) {
+    await outage.join();
+    for (const turn of turns) await this.#deployment.turn(outage, turn.instance, turn.by, this.#withIds(this.#requestOf(turn)));
+    await outage.ended;
+    const empty = { namespace: namespaceIn(this.#lane, "/"), operations: [] };
+    const jobs = turns.filter(({ by }) => by === "job").map(({ instance }) => this.#request(instance, "job", empty));
+    await Promise.all([...jobs, ...Array.from({ length: INSTANCES }, (_, instance) => this.#request(instance, "act", empty))]);
   }
 
   /** The users of the old instance receive the new one's first events, and then move to it. @param {Step} step */
@@ -117,7 +141,7 @@ export class Session {
     const namespace = namespaceIn(this.#lane, arrival.namespace ?? "/");
     const name = this.#users[index] ? `${this.#names.get(this.#users[index].id)}+` : `user ${index}`;
     const user = { instance, namespace, arrival, events: [] };
-    user.socket = await this.#deployment.connect(instance, { namespace, transports: [transport], auth: { rooms } }, (socket) => {
+    user.socket = await this.#deployment.connect(instance, index, { namespace, transports: [transport], auth: { rooms } }, (socket) => {
       socket.on("disconnect", (reason) => user.events.push(["disconnect", reason]));
       socket.onAny((event, ...args) => {
         if (typeof args.at(-1) === "function") args.pop()({ name, args });

@@ -1,27 +1,49 @@
 // `cargo xtask trial programs`: compares generated programs with stock servers. One in twenty also replaces an instance.
-// Further programs have a chain of causes and effects that goes on while an instance stalls.
+// Further programs have a chain of causes and effects that goes on while an instance stalls, calls that cross, or
+// removals during a cut or a long pause.
 
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
+import fc from "fast-check";
 import { isolate } from "../../support/machines.mjs";
 import { LANGUAGES } from "../../support/service/service.mjs";
 import { Comparison } from "./comparison.mjs";
+import { below, INSTANCES, OUTAGE_LANES } from "./values.mjs";
 
 await isolate();
 
-const { values } = parseArgs({ options: { language: { type: "string" }, programs: { type: "string" }, chains: { type: "string" }, seed: { type: "string" } } });
+const options = Object.fromEntries(["language", "programs", "chains", "cuts", "modes", "seed"].map((name) => [name, { type: "string" }]));
+const { values } = parseArgs({ options });
 const [total, seed] = [Number(values.programs ?? 1000), Number(values.seed ?? randomInt(2 ** 27))];
-const [replacing, chains] = [Math.floor(total / 20), Number(values.chains ?? Math.floor(total / 2))];
+const [replacing, chains, cuts] = [Math.floor(total / 20), ...[values.chains, values.cuts].map((count) => Number(count ?? Math.floor(total / 2)))];
+
+/** Cuts of 1 to 8 s, from both other instances or from one. Every fifth fault is a pause of 5 to 12 s. */
+const faults = fc.sample(fc.record({ instance: below(INSTANCES), ms: below(7001) }), { seed, numRuns: Math.ceil(cuts / OUTAGE_LANES), unbiased: true }).map((fault, n) => {
+  const kind = ["cut", "split", "cut", "pause", "split"][n % 5];
+  return { ...fault, kind, ms: fault.ms + (kind === "pause" ? 5000 : 1000) };
+});
+
+/** @param {string} language @param {Comparison} comparison */
+async function compare(language, comparison) {
+  for (const [special, count] of [[undefined, total - replacing], ["replace", replacing], ["chain", chains], ["cross", 4 * replacing]]) {
+    if (count === 0) continue;
+    await comparison.search({ seed, count, special });
+    console.log(`${language}: ${count} programs ${special ? `with the step ${special} ` : ""}agree`);
+  }
+  if (cuts === 0) return;
+  await comparison.searchOutages({ seed, count: cuts, faults });
+  const { closed, delays } = comparison.totals;
+  const [median, longest] = [0.5, 1].map((share) => Math.round(delays.sort((a, b) => a - b).at(share * (delays.length - 1)) ?? 0));
+  console.log(`${language}: ${cuts} programs agree during ${faults.map(({ kind, ms }) => `${kind} ${ms} ms`).join(", ")}; these have disconnected ${closed} users`);
+  console.log(`${language}: during a split, the third instance's events took ${median} ms in the median, and at most ${longest} ms`);
+}
 
 console.log(`seed ${seed}`);
 for (const language of values.language ? [values.language] : LANGUAGES) {
-  const comparison = new Comparison(language);
+  const comparison = new Comparison(language, { modes: values.modes?.split(",") });
   try {
     await comparison.start();
-    await comparison.search({ seed, count: total - replacing });
-    console.log(`${language}: ${total - replacing} programs agree; ${replacing} that replace an instance follow, and ${chains} with a stall`);
-    if (replacing > 0) await comparison.search({ seed, count: replacing, special: "replace" });
-    if (chains > 0) await comparison.search({ seed, count: chains, special: "chain" });
+    await compare(language, comparison);
     const { programs, steps, events } = comparison.totals;
     console.log(`${language}: no difference in ${programs} programs with ${steps} steps and ${events} received events`);
   } catch (error) {

@@ -14,8 +14,9 @@ import fc from "fast-check";
 
 export const USERS = 4;
 export const INSTANCES = 3;
-/** The programs that can run at the same time. Each has two namespaces of its own. */
+/** The programs that run at the same time, and those that can share an outage. Each has two namespaces of its own. */
 export const LANES = 10;
+export const OUTAGE_LANES = 50;
 /** On the mesh, this room has a history. */
 export const STORED = "stored";
 
@@ -45,6 +46,8 @@ export const FAMILIES = {
   node: [
     ...TEXTS,
     { shared: ["", 0, 7, -1.5] },
+    { shared: [7, "7"] },
+    { shared: [7, "7", -1.5, "-1.5", "07"] },
     { shared: ["undefined", "null", "\0null"], empty: [UNDEFINED, null] },
     { shared: ["undefined"], local: [UNDEFINED] },
     { shared: [null, "\0null"] },
@@ -54,6 +57,7 @@ export const FAMILIES = {
   python: [
     ...TEXTS,
     { shared: [7, "7", -1.5] },
+    { shared: [1, true, special("float", 1), special("enum", 1), "1"] },
     { shared: [7, "python:7", "python:help"] },
     { shared: ["None", "python:None", true, "True"] },
     { shared: ["\ud800", "\\ud800", "\ufffd"] },
@@ -62,11 +66,10 @@ export const FAMILIES = {
 
 /** The sentences of docs/reference/applications.md because of which the generator leaves something out. */
 export const DOCUMENTED = [
-  'The rooms `7` and `"7"` are the same room',
+  "An object with a text of its own, such as an ObjectId, is the same room as that text",
   "Bulk operations on such a room apply to this process's members",
   "A volatile event is dropped only for a client that is behind or between two polls",
   "A socket that leaves the room of its own id stays in it for other workers",
-  "The rooms `1`, `1.0` and `True` differ on the nodes",
   "`None` in a list of rooms, and a job's empty `to`, address nobody",
   "The data `(None,)` arrives as one `null`",
 ];

@@ -33,10 +33,10 @@ for (const [ping_ms, silentMs] of [[250, 1500], [1000, 3000]]) {
   });
 }
 
-test("queries include a machine that returns within 5 s", async (t) => {
+test("queries include a machine that returns after their default timeout", async (t) => {
   const { io, far, early, warnings } = await paused(t);
   const [sockets, replies, acks] = [fetchIds(io), watch(io.serverSideEmitWithAck("call")), fetchAcks(io)];
-  await advance(1700);
+  await advance(4000);
   far.resume();
   await settle();
   const all = { value: ["peer1", "peer2", "peer9"] };
@@ -44,27 +44,31 @@ test("queries include a machine that returns within 5 s", async (t) => {
   assert.doesNotMatch(warnings.join(), /omits/);
 });
 
-test("after 5 s they resolve without it, and are counted and reported", async (t) => {
+test("they resolve without it when its clients have timed out, and are counted and reported", async (t) => {
   const { io, home, early, warnings } = await paused(t);
   const [sockets, acks] = [fetchIds(io), fetchAcks(io)];
-  await advance(2000);
+  await advance(41_000);
   const late = fetchIds(io);
-  await settle();
+  await advance(500);
+  assert.ok([early, sockets, late, acks].every(({ isPending }) => isPending));
+  await advance(750);
   const others = { value: ["peer1", "peer9"] };
   assert.deepEqual([early, sockets, late, acks], [others, others, others, { value: [0, 1] }]);
   assert.deepEqual(warnings.filter((message) => message.includes("omits")).sort(), [
-    "the result of a broadcast with acks omits the clients of node2, after 5000 ms without a sign of life",
-    "the result of fetchSockets omits worker peer2, after 5000 ms without a sign of life",
+    "the result of a broadcast with acks omits the clients of node2, after 45000 ms without a sign of life",
+    "the result of fetchSockets omits worker peer2, after 45000 ms without a sign of life",
   ]);
   await advance(1000);
   assert.equal(home.received(KIND.timings).reduce((sum, fields) => sum + (fields.json().incomplete_queries ?? 0), 0), 4);
 });
 
-test("a query with a shorter timeout fails", async (t) => {
-  const sockets = fetchIds((await paused(t)).io.timeout(500));
-  await advance(500);
-  assert.deepEqual(sockets, { error: "timeout reached: no response to fetchSockets from worker peer2" });
-});
+for (const ms of [500, 20_000]) {
+  test(`a query with an explicit timeout of ${ms} ms fails`, async (t) => {
+    const sockets = fetchIds((await paused(t)).io.timeout(ms));
+    await advance(ms);
+    assert.deepEqual(sockets, { error: "timeout reached: no response to fetchSockets from worker peer2" });
+  });
+}
 
 test("workers that have died or left are not waited for, although a silent node lists them", async (t) => {
   const { io, home, near } = await paused(t);

@@ -158,14 +158,12 @@ test("without TCP, the warning has both reasons and the link returns with the me
   far.link.destroy(1);
   await settle();
   const acks = fetchAcks(io);
-  await advance(4500);
+  await advance(6000);
   assert.ok(acks.isPending);
-  await advance(1500);
-  assert.deepEqual(acks, { value: [0, 1] });
   assert.match(warnings.join(), /cannot link to node2 at \S+ no response in 5000 ms; over QUIC: no mesh link/);
   far.hasUdp = true;
   await advance(500);
-  assert.equal(starling.nodes.length, 3);
+  assert.deepEqual([starling.nodes.length, acks], [3, { value: [0, 1, 2] }]);
 });
 
 for (const [fault, report] of [["stalls", (link) => link.setSilent(true)], ["breaks", (link) => link.destroy(1)]]) {

@@ -34,6 +34,7 @@ const WORKER = {
   68: (r) => `write ${r.u64()}`,
   69: (r) => `admit ${r.u64()} ${[r.str(), r.u8(), r.strings(), r.packet()][3].text}`,
   70: (r) => `join ${r.u64()}`,
+  72: (r) => `close ${r.u64()}`,
   73: (r) => `broadcast ${[target(r), r.u8(), r.u64(), r.packet()][3].text}`,
   75: (r) => `bulk join ${target(r)} ${[r.u8(), r.strings()][1]}`,
   76: (r) => `bulk leave ${target(r)} ${[r.u8(), r.strings()][1]}`,
@@ -42,6 +43,7 @@ const WORKER = {
   85: () => "stop",
   87: (r) => `save ${[r.u64(), r.str(), r.bytes()][2]}`,
   88: (r) => `released ${r.u64()}`,
+  89: (r) => `resumed ${r.u64()}`,
   93: (r) => `park ${[r.str(), r.str(), r.u64(), r.u64(), r.u32(), r.bytes()][5]}`,
   94: () => "evicted",
   95: (r) => `tried ${r.u64()} ${r.str()} ${r.u8()}`,
@@ -319,27 +321,26 @@ test("the private id is not in the states that the node stores", async (t) => {
   for (const frame of ["save", "park"]) assert.ok(!(await node.got(frame)).includes(pid));
 });
 
-test("a worker warns once about each property that will not move", async (t) => {
-  const { io, node, warnings } = await start(t, { resume: true });
-  io.use((socket, proceed) => {
-    Object.assign(socket, { user: { name: "ann" }, session: {}, tenant: null });
-    if (!socket.recovered) socket.account = 7;
-    proceed();
+for (const [title, change, lost] of [
+  ["nothing has changed", () => {}],
+  ["a handler has set what the application restores", (socket) => (socket.nickname = socket.data.nickname = "Annie")],
+  ["a handler has added a property", (socket) => (socket.tenant = "north"), "tenant"],
+  ["a handler has replaced a default", (socket) => (socket.game = 7), "game"],
+  ["a handler has changed an object", (socket) => (socket.session.signedIn = true), "session"],
+]) {
+  test(`a moved client ${lost ? "reconnects" : "stays"} if ${title}`, async (t) => {
+    const { io, node, warnings } = await start(t, { resume: true });
+    io.use((socket, proceed) => proceed(void Object.assign(socket, { session: {}, game: null })));
+    io.on("connection", (socket) => Object.assign(socket, { drawn: Math.random(), nickname: socket.data.nickname }));
+    change((await node.connect(1, "ann")).onAny(() => {}));
+    node.send("release", 1);
+    await node.got("released 1");
+    const saved = node.frames.findLast((frame) => frame.startsWith("save ")).slice("save ".length);
+    node.send("open", 2, { resumed: true });
+    await node.got("accept 2");
+    node.send("restore", 2, "/", "ann", 0, Buffer.from(saved), "0");
+    await node.got(lost ? "close 2" : "resumed 2");
+    assert.equal(node.find(lost ? "resumed 2" : "close 2"), undefined);
+    assert.deepEqual(warnings.map(({ message }) => /^socket\.(\w+) does not move/.exec(message)[1]), lost ? [lost] : []);
   });
-  const named = () => warnings.map(({ message }) => /^socket\.(\w+) will not move/.exec(message)[1]);
-  const sockets = [await node.connect(1, "ann"), await node.connect(2, "bob")];
-  for (const socket of sockets)
-    Object.assign(
-      socket.onAny(() => {}),
-      { tenant: "north", nickname: socket.id },
-    );
-  await eventually(() => warnings.length === 2);
-  sockets[0].session.signedIn = true;
-  node.send("release", 1);
-  await node.got("released 1");
-  node.send("open", 3, { resumed: true });
-  await node.got("accept 3");
-  node.send("restore", 3, "/", "ann", 0, Buffer.from(node.find("save").slice("save ".length)), "0");
-  await node.got("admit 3");
-  assert.deepEqual(named(), ["tenant", "nickname", "session", "account"]);
-});
+}

@@ -9,7 +9,7 @@ import sys
 import pytest
 from harness import TIMEOUT, free_ports, until
 from instances import instance
-from test_unedited import COMMANDS
+from test_unedited import COMMANDS, flags_for
 from visitors import VISITOR, check_guard, handshake, ticket, visit
 
 AT_WELCOME = "_handshake.profile:Profiler.note_settings"
@@ -51,7 +51,7 @@ def pinned(folder, *releases):
 
 @pytest.mark.parametrize(("server", "fault"), FAULTS)
 async def test_failed_start_leaves_a_guarded_stock_server(clients, tmp_path, server, fault):
-    with instance(tmp_path, with_fault(server, fault), SITE_UNEDITED="1") as site:
+    with instance(tmp_path, with_fault(server, fault), flags_for(server), SITE_UNEDITED="1") as site:
         await site.prints("as a stock server, because Starling has failed to start in it (RuntimeError('injected'))")
         await site.listens()
         for transport in ("polling", "websocket"):

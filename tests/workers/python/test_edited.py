@@ -57,7 +57,8 @@ async def test_site_checks_origins_and_ignores_forged_headers(clients: Clients, 
 async def test_site_with_the_installed_package_reloads_and_trusts_only_a_local_proxy(
     clients: Clients, tmp_path: Path, server: str, command: str, behind_proxy: str
 ) -> None:
-    with instance(tmp_path, command, SITE_PREFIX="/live", PYTHONPATH=installed(tmp_path)) as site:
+    flags = "start --adapter replace" if server == "gunicorn" else "start"
+    with instance(tmp_path, command, flags, SITE_PREFIX="/live", PYTHONPATH=installed(tmp_path)) as site:
         await site.links()
         await site.command("reload")
         await check_site(clients, site, server)

@@ -156,10 +156,10 @@ async def test_unsupported_server_gets_handshakes_at_its_port(
         assert (await client.call("who", timeout=TIMEOUT))["user"] == user
 
 
-@pytest.mark.parametrize("required", [False, True])
+@pytest.mark.parametrize("required", [False, None, True])
 @pytest.mark.parametrize(("status", "cause"), [(302, "redirects the handshake"), (404, "is not mounted")])
 async def test_guard_that_cannot_run_is_named(
-    cluster: Cluster, urls: list[str], caplog: pytest.LogCaptureFixture, required: bool, status: int, cause: str
+    cluster: Cluster, urls: list[str], caplog: pytest.LogCaptureFixture, required: Any, status: int, cause: str
 ) -> None:
     async def redirect(request: web.Request, handler: Any) -> Any:
         raise web.HTTPFound("https://www.test/")
@@ -170,15 +170,17 @@ async def test_guard_that_cannot_run_is_named(
         linked(cluster, sio, require_guards=required) as it,
     ):
         waiting = asyncio.create_task(it.wait())
-        assert await first_status(urls[0]) == (status if required else 101)
+        # A worker that waits shows that it needs no HTTP server, but a redirect comes from one that leads to it.
+        is_refused = status == 302 if required is None else required
+        assert await first_status(urls[0]) == (status if is_refused else 101)
     await waiting
     assert cause in caplog.text
 
 
-async def test_worker_that_requires_guards_waits_for_its_server(cluster: Cluster, urls: list[str]) -> None:
+async def test_worker_waits_for_its_server(cluster: Cluster, urls: list[str], caplog: pytest.LogCaptureFixture) -> None:
     sio, app = application()
-    async with linked(cluster, sio, require_guards=True) as starling:
-        await asyncio.sleep(0)
+    async with linked(cluster, sio) as starling:
+        await until(lambda: "This worker gets no clients" in caplog.text)
         starling._worker.update_site()
         assert not starling._worker.is_ready()
         async with listening(app):

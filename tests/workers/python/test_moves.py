@@ -30,7 +30,7 @@ from test_frames import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
 pytestmark = pytest.mark.usefixtures("unconfirmed_joins")
 
 ACCEPT, ADMIT, CLOSE, STOP, PARK, EVICTED, TRIED, CLAIMED, VACATED = 66, 69, 72, 85, 93, 94, 95, 96, 97
-JOIN, BULK_JOIN, JOIN_HISTORY, SYNC_CONNECTION, TIMINGS = 70, 75, 79, 106, 107
+JOIN, BULK_JOIN, JOIN_HISTORY, RESUMED, SYNC_CONNECTION, TIMINGS = 70, 75, 79, 89, 106, 107
 REQUEST = {"method": "GET", "url": "/", "headers": [], "address": "", "secure": False, "transport": "polling"}
 KEY, MOVE = "0123456789abcdef", "server shutting down"
 
@@ -196,13 +196,19 @@ def test_each_connection_has_its_own_context():
     assert seen == [None, None, "id", "other"]
 
 
-def test_entry_that_an_event_handler_puts_in_the_environ_is_reported(caplog):
-    rig = serving()
-    rig.on_connect(lambda sid, environ: environ.update(rebuilt=1))
-    rig.connect()
-    rig.sio.get_environ("id").update({"user": "ann", "werkzeug.request": None})
-    rig.worker.tick()
-    assert "environ['user'] will not move" in caplog.text and caplog.text.count("environ[") == 1
+@pytest.mark.parametrize("is_set_again", [False, True])
+def test_client_reconnects_if_a_move_loses_an_entry_of_its_environ(caplog, is_set_again):
+    old, new = serving(), serving()
+    old.connect()
+    old.sio.get_environ("id").update({"user": "ann", "werkzeug.request": None})
+    old.worker.tick()
+    saved = sent(old.first, SAVE)[-1][1]
+    _, _, state = saved.u64(), saved.text(), saved.blob()
+    new.on_connect(lambda sid, environ: environ.update({"user": "ann"} if is_set_again else {}))
+    restore = frame(19, u64(1), text("/"), text("id"), u64(0), texts([]), blob(state), packet(Packet("0")))
+    new.receive(frame(3, u64(1), document({**REQUEST, "resumed": True})), restore)
+    assert [kind for kind, _ in sent(new.first, CLOSE, RESUMED)] == [RESUMED if is_set_again else CLOSE]
+    assert caplog.text.count("environ[") == caplog.text.count("environ['user'] does not move") == (not is_set_again)
 
 
 @pytest.mark.parametrize("async_handlers", [True, False])

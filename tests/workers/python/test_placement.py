@@ -101,10 +101,19 @@ async def test_one_of_two_servers_is_the_worker_if_the_other_has_a_queue(clients
 
 @pytest.mark.parametrize(
     ("flags", "queues", "outcome"),
-    [("start", "news games", "serves as a stock server"), ("start --workers 2", "", "--workers needs a worker")],
+    [("start", "news games", "serves as a stock server"), ("start --workers 2", "", "--local-server /news")],
 )
 async def test_two_servers_are_no_worker_otherwise(tmp_path, flags, queues, outcome):
     (script := tmp_path / "two.py").write_text(TWO_SERVERS)
     with instance(tmp_path, f"python {script}", flags, QUEUES=queues) as service:
         await service.prints(outcome)
         assert "several Socket.IO servers" in service.log()
+
+
+async def test_server_that_is_declared_local_needs_no_queue(clients, tmp_path):
+    (script := tmp_path / "two.py").write_text(TWO_SERVERS)
+    with instance(tmp_path, f"python {script}", "start --local-server /games", QUEUES="", **cluster()) as service:
+        await service.links()
+        assert "server at /news." in service.log()
+        client = await clients.connect(service.url, socketio_path="games")
+        assert await client.call("path", timeout=TIMEOUT) == "games"

@@ -26,9 +26,14 @@ COMMANDS = {
 }
 
 
+def flags_for(server: str) -> str:
+    """Several processes without a message queue need `--adapter`."""
+    return "start --adapter keep" if server in ("uvicorn-workers", "gunicorn-preload") else "start"
+
+
 @pytest.mark.parametrize("server", COMMANDS)
 async def test_site_links_and_keeps_its_guard_and_address(clients: Clients, tmp_path: Path, server: str) -> None:
-    with instance(tmp_path, COMMANDS[server], SITE_UNEDITED="1", SITE_PREFIX="/live") as site:
+    with instance(tmp_path, COMMANDS[server], flags_for(server), SITE_UNEDITED="1", SITE_PREFIX="/live") as site:
         await site.links()
         # As on a stock server, WSGI middleware cannot add a header to the reply to an upgrade.
         is_async = server in ("aiohttp", "tornado") or "uvicorn" in server
@@ -41,7 +46,7 @@ async def test_site_links_and_keeps_its_guard_and_address(clients: Clients, tmp_
 
 @pytest.mark.parametrize("server", ["eventlet", "gunicorn-preload"])
 async def test_site_that_calls_use_starling_restarts(clients: Clients, tmp_path: Path, server: str) -> None:
-    with instance(tmp_path, COMMANDS[server]) as site:
+    with instance(tmp_path, COMMANDS[server], flags_for(server)) as site:
         await site.links()
         await site.command("restart")
         await check_guard(clients, site.url, site.folder, upgrade_has_cookie=False)
@@ -59,7 +64,7 @@ os.execvp(sys.argv[1], sys.argv[1:])"""
 
 @pytest.mark.parametrize("server", ["uvicorn", "gunicorn-preload"])
 async def test_other_socket_cannot_take_the_private_port_during_a_start(tmp_path: Path, server: str) -> None:
-    with instance(tmp_path, f"python -c '{TAKER}' {COMMANDS[server]}", SITE_UNEDITED="1") as site:
+    with instance(tmp_path, f"python -c '{TAKER}' {COMMANDS[server]}", flags_for(server), SITE_UNEDITED="1") as site:
         await site.links()
 
 
@@ -73,7 +78,7 @@ async def test_job_and_other_server_of_a_script_are_left_alone(clients: Clients,
     script = f"""python {GUNICORN} -b 127.0.0.1:{other} wsgiref.simple_server:demo_app &
         python -c 'import service, sys; service.wsgi(); print("job:", "starling_worker" in sys.modules)'
         {BOUND} -w 2 'service:wsgi()'"""
-    with instance(tmp_path, script) as service:
+    with instance(tmp_path, script, "start --adapter replace") as service:
         await service.prints("the application serves pid")
         assert "job: False" in service.log()
         assert "Hello world" in (await get(f"http://127.0.0.1:{other}"))[2]

@@ -64,7 +64,7 @@ test("last, ttl and rooms limit the replay", async (t) => {
 });
 
 test("of the HTTP API's events, only the named ones without exceptions are replayed", async (t) => {
-  const one = await single(t, { env: { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001", STARLING_REPLAY__LAST: "1" } }).add();
+  const one = await single(t, { env: { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001", STARLING_ADMIN__OPEN: "true", STARLING_REPLAY__LAST: "1" } }).add();
   const bodies = [{ event: "text", args: ["named"] }, { event: "text", args: ["hidden"], except: ["staff"] }, ...range(40).map(() => ({ event: "typing" }))];
   const publish = `for (const body of ${JSON.stringify(bodies)}) {
     const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ room: "lobby", ...body }) };

@@ -19,8 +19,8 @@ export async function upgraded(socket) {
   return socket;
 }
 
-/** `env` is for both instances, and `ofB` for the second. */
-export async function startPair(test, language, env, ofB = {}) {
+/** `env` is for both instances, and `ofB` for the second. Unless polls are `sticky`, some have already crossed from `a` to `b`. */
+export async function startPair(test, language, env, { ofB = {}, sticky = false } = {}) {
   const shared = freshFolder();
   const service = new Service({
     command: script(language, "server"),
@@ -54,7 +54,7 @@ export async function startPair(test, language, env, ofB = {}) {
     const replied = new Promise((resolve) => (noteReply = resolve));
     agent.createConnection = (request, done) => {
       const isUpgrade = Boolean(request.headers?.Upgrade);
-      const number = isUpgrade ? 1 : requests++;
+      const number = isUpgrade ? 1 : requests++ * (sticky ? 2 : 1);
       void Promise.resolve(isUpgrade ? upgradeAfter : number > 0 && (requestsAfter ?? replied)).then(() => {
         const connection = createConnection({ ...request, host: machines[number % 2].address });
         done(null, connection);
@@ -75,10 +75,20 @@ export async function startPair(test, language, env, ofB = {}) {
     return socket;
   }
 
+  /** Opens sessions at `a`, and closes them through `b`. */
+  async function crossPolls() {
+    const [path, headers] = ["/socket.io/?EIO=4&transport=polling", { "user-agent": "a library" }];
+    for (let n = 0; n < 5; n++) {
+      const { sid } = JSON.parse((await (await fetch(a.url + path, { headers })).text()).slice(1));
+      assert.equal((await fetch(`${b.url}${path}&sid=${sid}`, { method: "POST", body: "1" })).status, 200);
+    }
+  }
+
   // The first handshake of a process is slow, and a move has a time limit.
   for (const instance of [a, b]) (await instance.connect({ auth: { name: "first" } })).disconnect();
+  if (!sticky) await crossPolls();
   rmSync(join(shared, "log"), { force: true });
 
   const log = () => (existsSync(join(shared, "log")) ? readFileSync(join(shared, "log"), "utf8").trim().split("\n") : []);
-  return { service, a, b, metric, open, check, log };
+  return { service, a, b, metric, open, check, crossPolls, log };
 }

@@ -69,6 +69,21 @@ test("with middleware a session moves only if both instances find the same user"
   assert.deepEqual(log().filter((line) => !line.startsWith("use")), ["checked one", "checked two"]);
 });
 
+for (const language of ["node", "python"]) {
+  test(`while only WebSockets cross, a session stays with the instance that may know its user (${language})`, async (t) => {
+    const { check, crossPolls } = await startPair(t, language, { SERVER: "asgi" }, { sticky: true });
+    for (let n = 0; n < 3; n++) await check({}, { instance: "a" }, "sticky_polls");
+    await crossPolls();
+    await check({}, { instance: "b" });
+  });
+}
+
+test("while only WebSockets cross, a session moves only if both instances load it from their store", async (t) => {
+  const { a, check } = await startPair(t, "node", { GUARDS: "files" }, { sticky: true });
+  await check(headers({ cookie: await signIn(a, "ann") }), { instance: "b", user: "ann" });
+  await check(headers({ cookie: "connect.sid=unknown" }), { instance: "a" }, "sticky_polls");
+});
+
 test("with sessions in memory no user becomes a guest, also after the opt-in, and the attempts pause", async (t) => {
   const { a, check, log } = await startPair(t, "node", { GUARDS: "memory", STARLING_CLUSTER__MOVE_SESSIONS: "always" });
   await check({ query: { room: "7" } }, { instance: "b", room: "7" });
@@ -88,7 +103,7 @@ for (const [mode, instance, cause, calls] of [["auto", "a", "allow_request", 1],
 }
 
 test("a listener of the HTTP server is a guard, and a session stays if the other instance has another heartbeat", async (t) => {
-  const { check } = await startPair(t, "node", { GUARDS: "listener" }, { PING_INTERVAL: "60000" });
+  const { check } = await startPair(t, "node", { GUARDS: "listener" }, { ofB: { PING_INTERVAL: "60000" } });
   await check(headers({ authorization: "x" }), { instance: "a" }, "ticket");
   await check({}, { instance: "a" }, "version");
 });

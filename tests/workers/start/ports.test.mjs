@@ -193,7 +193,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
     const app = await service(t, `
       const cluster = require("cluster");
       if (cluster.isPrimary) for (const child of [cluster.fork(), cluster.fork()]) child.on("listening", ({ port }) => log(port));
-      else greet(require("socket.io")(require("http").createServer().listen(PORT, "127.0.0.1")), cluster.worker.id);`);
+      else greet(require("socket.io")(require("http").createServer().listen(PORT, "127.0.0.1")), cluster.worker.id);`, ["--adapter", "keep"]);
     await beforeAndAfterRestart(app, () => bothChildrenServe(app));
     assert.deepEqual(app.log, Array(4).fill(String(app.port)));
   });
@@ -207,7 +207,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
         server.listen(PORT, "127.0.0.1", () => [cluster.fork(), cluster.fork()]);
       } else {
         sticky.setupWorker(greet(require("socket.io")(server), cluster.worker.id));
-      }`);
+      }`, ["--adapter", "keep"]);
     await beforeAndAfterRestart(app, () => bothChildrenServe(app));
   });
 

@@ -41,7 +41,7 @@ describe("the servers of starling start", { concurrency: 3 }, () => {
         sticky.setupWorker(io);
       }`);
     release("one");
-    await app.start(["node", "server.js"]).serving();
+    await app.start(["--adapter", "replace", "node", "server.js"]).serving();
     // The loop below adds a client in each turn, so it must not start while a child or the observer is missing.
     const workers = async () => (await (await fetch(`${app.admin[1]}/api/workers`)).json()).nodes[0].workers;
     await app.until(async () => (await workers()).filter(({ state }) => state === "active").length === 2);

@@ -1,5 +1,6 @@
 // A Node.js application under `starling start`, and visitors at its own addresses.
 
+import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { get } from "node:http";
 import { starling } from "../../support/cluster.mjs";
@@ -36,6 +37,14 @@ export async function service(test, source, flags, variables) {
 export function clusterOf({ port }) {
   const address = `127.0.0.1:${port + 2}`;
   return { STARLING_CLUSTER: address, STARLING_CLUSTER__MESH_LISTEN: address, STARLING_SECRET: randomBytes(32).toString("hex") };
+}
+
+/** Waits for the refusal of a start that has not served. @param {RegExp} reason That of the last line. */
+export async function refused(app, reason) {
+  await app.until(() => app.child.exitCode !== null);
+  assert.notEqual(await app.exited, 0);
+  assert.match(app.output.trim().split("\n").at(-1), reason);
+  assert.doesNotMatch(app.output, /the application serves pid/);
 }
 
 export const restart = (app) => app.deploy("restart", [], { cwd: app.folder });

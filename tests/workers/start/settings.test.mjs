@@ -1,10 +1,12 @@
 // No setting of `starling start` is ignored silently.
 
 import assert from "node:assert/strict";
+import { copyFile, link, mkdir } from "node:fs/promises";
+import { join } from "node:path";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
 import { Application } from "./harness.mjs";
-import { edit, greeting, linked, service, site } from "./service.mjs";
+import { edit, greeting, linked, refused, service, site } from "./service.mjs";
 
 const SERVER = `${site("page")} io.on("connection", (socket) => socket.emit("said", process.pid)); server.listen(PORT);`;
 
@@ -29,16 +31,51 @@ describe("settings", { concurrency: 2 }, () => {
     }
   });
 
-  test("the variables of an environment file that have no effect are named, without their values", async (t) => {
+  test("a setting that only the application loads refuses the start, and is named without its value", async (t) => {
     const app = await Application.create(t);
-    edit(app, SERVER);
-    app.write("production.env", "NODE_OPTIONS=--max-old-space-size=200\n");
-    app.write(".env", "STARLING_CLUSTER=chat.internal\nSTARLING_SECRET=hunter2\nSTARLING_LIMITS__PER_IP=7\n");
-    app.write("start.sh", "node --env-file production.env server.js");
-    app.spawn([starling(), "start", "--", "sh", "start.sh"], { PORT: app.port, STARLING_LIMITS__PER_IP: "9" });
-    await app.until(() => app.output.includes("NODE_OPTIONS in production.env has no effect"));
-    assert.match(app.output, /does not read \.env: set STARLING_CLUSTER, STARLING_SECRET in the environment/);
+    edit(app, `Object.assign(process.env, { STARLING_REPLAY_ROOMS: "a", STARLING_SERVICE_HOST: "b" }); ${SERVER}`);
+    app.write("production.env", "STARLING_CLUSTER=chat.internal\nSTARLING_SECRET=hunter2\nSTARLING_LIMITS__PER_IP=7\n");
+    app.spawn([starling(), "start", "--", "node", "--env-file=production.env", "server.js"], { PORT: app.port, STARLING_LIMITS__PER_IP: "9" });
+    await refused(app, /set STARLING_CLUSTER, STARLING_REPLAY__ROOMS, STARLING_SECRET in the environment/);
     assert.doesNotMatch(app.output, /hunter2/);
+  });
+
+  test("a file that is not loaded is no obstacle, and a new setting fails a reload but not a restart", async (t) => {
+    const app = await Application.create(t);
+    app.write(".env", "STARLING_CLUSTER=chat.internal\n");
+    edit(app, SERVER);
+    await app.start(["node", "server.js"]).serving();
+    edit(app, `process.env.STARLING_LIMITS__PER_IP = "7"; ${SERVER}`);
+    assert.match((await app.reload()).output, /set STARLING_LIMITS__PER_IP .*the old one keeps running/);
+    assert.match(await app.deploy("restart"), /will be refused.*set STARLING_LIMITS__PER_IP/);
+    assert.equal(await greeting(app), "page as a worker");
+  });
+
+  test("the NODE_OPTIONS of an environment file are refused before node runs without them, and apply after a loader", async (t) => {
+    const [direct, loaded] = await Promise.all([Application.create(t), Application.create(t)]);
+    edit(direct, `log("ran"); ${SERVER}`);
+    direct.write("production.env", "# Masks card numbers.\nexport NODE_OPTIONS='--require ./guard.js'\n");
+    direct.start(["sh", "-c", "node --env-file production.env server.js"]);
+    edit(loaded, SERVER);
+    edit(loaded, 'log("guarded");', "guard.js");
+    loaded.write("dotenv", `process.env.NODE_OPTIONS ??= "--require ./guard.js";
+      require("child_process").spawn("node", ["server.js"], { stdio: "inherit" });`);
+    await Promise.all([refused(direct, /NODE_OPTIONS in production\.env/), loaded.start(["node", "dotenv"]).serving()]);
+    assert.deepEqual([direct.log, loaded.log, await greeting(loaded)], [[], ["guarded"], "page as a worker"]);
+  });
+
+  test("the PYTHONPATH of an environment file applies under node, and is refused under uv", async (t) => {
+    const [node, uv] = await Promise.all([Application.create(t), Application.create(t)]);
+    const program = join(node.folder, "starling");
+    // Starling sets the variable only if the Python package was installed with it.
+    await mkdir(join(node.folder, "lib/starling/python"), { recursive: true });
+    await link(starling(), program).catch(() => copyFile(starling(), program));
+    for (const app of [node, uv]) app.write(".env", "PYTHONPATH=src # the sources\n");
+    edit(node, `log(process.env.PYTHONPATH); ${SERVER}`);
+    node.spawn([program, "start", "--", "node", "--env-file=.env", "server.js"], { PORT: node.port, PYTHONPATH: undefined });
+    uv.spawn([program, "start", "--", "uv", "run", "--env-file", ".env", "app.py"], { PYTHONPATH: undefined });
+    await Promise.all([node.serving(), refused(uv, /PYTHONPATH in \.env/)]);
+    assert.match(node.log[0], /starling\/python:src$/);
   });
 
   test("config check and config show take the settings of start with --start", async (t) => {

@@ -2,8 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Application, inPackage } from "./harness.mjs";
-import { clusterOf, edit, linked, service, site, start } from "./service.mjs";
+import { linked, service, site } from "./service.mjs";
 
 const count = (app, pattern) => app.output.split(pattern).length - 1;
 
@@ -31,14 +30,4 @@ test("broadcasts that every process repeats, and a read of the local room table"
   await app.until(() => repeats.test(app.output) && reads.test(app.output));
   await app.stop();
   assert.deepEqual([count(app, repeats), count(app, reads)], [1, 1]);
-});
-
-test("the cluster adapter in a cluster of instances", async (t) => {
-  const app = await Application.create(t);
-  edit(app, `
-    const [cluster, adapter] = [require("cluster"), require(${JSON.stringify(inPackage("node_modules/@socket.io/cluster-adapter"))})];
-    if (cluster.isPrimary) adapter.setupPrimary(), cluster.fork();
-    else { ${site("page")} io.adapter(adapter.createAdapter()); server.listen(PORT); }`);
-  await start(app, [], clusterOf(app)).serving();
-  assert.equal(count(app, /only the processes of one instance.*--adapter listen/), 1);
 });

@@ -20,6 +20,7 @@ import { inPackage } from "../start/harness.mjs";
  * @property {Record<string, string>} [options] The source of each server option in `files`.
  * @property {Record<string, string>} [env]
  * @property {number} [processes] How many processes have a Socket.IO server.
+ * @property {string[]} [flags] The flags that `starling start` requires.
  * @property {boolean} [redis] Whether it needs a Redis server at `REDIS_URL`.
  * @property {boolean} [pagesOnly] Whether it cannot be a worker, so that its own engine serves its clients.
  * @property {string[]} [job] A command that sends to the room in its last argument.
@@ -187,7 +188,7 @@ class StockSite extends Site {
 /** As on a stock server, visitors come as soon as the port is open. */
 class StartSite extends Site {
   start() {
-    return super.start([starling(), "start", "--"]);
+    return super.start([starling(), "start", ...(this.scenario.flags ?? []), "--"]);
   }
 
   /** @param {string[]} words A deploy command. */

@@ -153,6 +153,7 @@ describe("a bad day", { concurrency: true }, () => {
       PORT: app.port,
       PYTHONPATH: [inPackage("../python/src"), inPackage("../python")].join(delimiter),
       STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${app.port + 1}`,
+      STARLING_ADMIN__OPEN: "true",
       STARLING_SOCKETIO__CONNECT_TIMEOUT: "12s",
     };
     await app.spawn([starling(), "start", "--", process.env.WORKER_PYTHON, "-B", "server.py"], variables).serving();

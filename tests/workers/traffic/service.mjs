@@ -25,7 +25,7 @@ const BATCH = 50;
 export async function serve(app, code, { words = ["start"], variables = {}, launcher = [] } = {}) {
   app.write("server.cjs", server(code));
   const command = [...launcher, ...(words.length > 0 ? [starling(), ...words, "--"] : []), "node", "server.cjs"];
-  app.spawn(command, { PORT: app.port, STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${app.port + 1}`, ...variables });
+  app.spawn(command, { PORT: app.port, STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${app.port + 1}`, STARLING_ADMIN__OPEN: "true", ...variables });
   await app.until(async () => (await app.page().catch(() => "")) === "200 page");
 }
 

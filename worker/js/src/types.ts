@@ -40,10 +40,7 @@ export interface StarlingOptions {
   serveClients?: boolean;
   /** The port of this worker's pages, for `workers.serve_http`. Default: that of the attached HTTP server. */
   httpPort?: number | undefined;
-  /**
-   * Refuses a client, instead of warning, if its handshake cannot pass through all checks of the HTTP server. Default:
-   * false, and true for a redirect under `starling start`.
-   */
+  /** With `false`, a client is admitted although its handshake cannot pass all checks of the HTTP server. Default: true. */
   requireGuards?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;

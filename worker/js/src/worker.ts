@@ -217,9 +217,11 @@ export class Worker implements Starling {
     return this.#closer.drain(milliseconds(window));
   }
 
-  /** Resolves when the events received so far have been handled. The connections stay. */
-  settle(): Promise<void> {
-    return this.#closer.settle();
+  /** Resolves when the events received so far have been handled, and the sessions are saved. The connections stay. */
+  async settle(): Promise<void> {
+    await this.#closer.settle();
+    this.#sessions.saver.saveAll();
+    await this.flush();
   }
 
   /** Sets whether the node is closing this worker's connections, although the worker has not begun to close. */

@@ -269,7 +269,7 @@ impl SlotLog {
             self.origins.record(origin, Ok(position), context.now);
             return self.duplicate(position);
         }
-        let elsewhere = Some(frame.lineage).filter(|_| !is_merged && self.was_sent_elsewhere(&frame));
+        let elsewhere = (!is_merged && self.was_sent_elsewhere(&frame)).then_some(frame.lineage);
         // Store the publish as history only if it was first sent to another epoch, whose owner may have delivered it.
         frame.flags |= elsewhere.map_or(0, |_| FLAG_HISTORY_ONLY);
         let mut outcome = self.assign_offset(frame, is_merged, context);

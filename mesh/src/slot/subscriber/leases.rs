@@ -75,7 +75,7 @@ impl Leases {
             self.rooms.remove(room);
             return;
         };
-        let nodes: Nodes = nodes.chunks_exact(2).map(|pair| NodeId(u16::from_be_bytes([pair[0], pair[1]]))).collect();
+        let nodes: Nodes = nodes.as_chunks().0.iter().map(|pair| NodeId(u16::from_be_bytes(*pair))).collect();
         let full = self.rooms.len() >= LEASES_MAX;
         match self.rooms.get_mut(room) {
             Some(lease) if upto == UNSOLICITED => lease.nodes = nodes,

@@ -6,9 +6,6 @@ use crate::{
     state::{NodeState, application::sharing::AdapterUse},
 };
 
-/// The classes of `@socket.io/cluster-adapter`, before and from its version 0.3.
-const OF_ONE_MACHINE: [&str; 2] = ["ClusterAdapter", "NodeClusterAdapter"];
-
 /// Fails with the next step if the process would lose or repeat events. `adapter` is what it has announced.
 pub(super) fn check(config: &NodeConfig, adapter: &AdapterUse) -> Result<(), String> {
     let AdapterUse { mode, name } = adapter;
@@ -33,6 +30,7 @@ pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
         return;
     }
     let has_several = node.settings().config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
+    let is_requested = node.settings().config.launch.as_ref().is_some_and(|launch| launch.adapter.is_some());
     let scope = if node.mesh.is_some() { "with all instances of the cluster" } else { "within this instance only" };
     let rooms = match (adapter.mode, &adapter.name) {
         (AdapterMode::Keep, Some(name)) => format!("rooms are shared through the application's {name}"),
@@ -45,14 +43,8 @@ pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
     };
     tracing::info!("found {server}; {rooms} (adapter mode {})", adapter.mode.as_str());
     match (adapter.mode, &adapter.name) {
-        (AdapterMode::Keep, Some(name)) if node.mesh.is_some() && OF_ONE_MACHINE.contains(&name.as_str()) => {
-            tracing::warn!(
-                "{name} connects only the processes of one instance, so the instances do not share their rooms: use \
-                 --adapter listen"
-            );
-        }
         (AdapterMode::Keep, _) => {}
-        (_, Some(name)) if node.mesh.is_none() => {
+        (_, Some(name)) if node.mesh.is_none() && is_requested => {
             tracing::warn!(
                 "other instances on {name} miss this one's broadcasts: set STARLING_CLUSTER if there are any"
             );

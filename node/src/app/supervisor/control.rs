@@ -7,7 +7,6 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
     io,
     net::Ipv4Addr,
     sync::{Arc, Mutex, PoisonError, Weak},
@@ -28,10 +27,11 @@ use tokio::{
 use super::{
     adapter,
     adoption::{ServerOptions, adopt},
-    claims, facts,
-    members::{Members, Requests},
+    claims, env_files, facts,
+    members::{Kind, Members, Requests},
+    objections, own_processes,
     ports::{self, Ports},
-    site::{self, Action},
+    site::{self, Action, Site},
     stock,
 };
 use crate::{
@@ -54,9 +54,19 @@ struct Announcement {
     worker: String,
     /// Its process, if that should get the stop signal before the rest of the group.
     pid: Option<u32>,
-    /// Whether the application has no adapter, is no `cluster`, and uses neither the package nor its options.
+    /// Whether the application has no adapter, is no `cluster`, and uses neither the package nor `resume`.
     #[serde(default)]
     plain: bool,
+    /// Whether it follows `isolate`, as a plain one does.
+    #[serde(default)]
+    isolates: bool,
+    /// Whether it has loaded the package of an adapter.
+    #[serde(default)]
+    expects_adapter: bool,
+    /// How many processes its server is configured to run, if it knows that.
+    #[serde(default)]
+    processes: u32,
+    revision: Option<u32>,
     #[serde(default)]
     settings: ServerOptions,
     /// The name and the version of its Socket.IO library.
@@ -128,7 +138,7 @@ impl Control {
         self.executions.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
     }
 
-    pub(super) async fn serve(&self) -> Infallible {
+    pub(super) async fn serve(&self) -> ! {
         let mut connections = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -172,8 +182,8 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
-        // A migration or a tool sends these two as well, and the server after it may still lack the package.
-        members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_)));
+        // A migration or a tool sends these as well, and the server after it may still lack the package.
+        members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_) | Action::Variables(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {
                 tracing::error!(reason, "a process cannot be a worker like the others, so it ends");
@@ -190,28 +200,7 @@ impl Control {
                 }
                 Err(why) => return Ok(format!("failed 0 {why}\n")),
             },
-            Action::Listen(addresses) => {
-                // The node forwards to a stock server whose port is also its own.
-                if let Some(reason) = site.failure().filter(|_| !node.settings().config.has_public_client_port()) {
-                    return Ok(format!("failed stock {reason}\n"));
-                }
-                match site::certificate_of(&addresses) {
-                    Ok(certificate) => site.set_certificate(certificate),
-                    Err(why) => return Ok(format!("failed 0 {why}\n")),
-                }
-                let bindings: Vec<Binding> = addresses.into_iter().map(Binding::from).collect();
-                bindings.iter().try_for_each(|binding| ports::check_admin_port(node, binding.address))?;
-                if replace {
-                    site.clear_bindings();
-                }
-                if let Err(error) = self.ports().listen(site, &bindings).await {
-                    return Ok(format!("failed {} {error}\n", error.raw_os_error().unwrap_or_default()));
-                }
-                if replace {
-                    self.ports().close_unused().await;
-                }
-                return Ok("listening\n".to_owned());
-            }
+            Action::Listen(addresses) => return self.listen(site, addresses, replace).await,
             Action::Holds(port) => return Ok(format!("{}\n", self.ports().describe(site, port))),
             Action::Release(port) => {
                 site.remove_port(port);
@@ -235,25 +224,70 @@ impl Control {
             }
             Action::Loaded(pid) => site.note_loaded(pid),
             Action::Inspector(is_open) => site.set_inspector(is_open.then(|| node.application.open_inspector())),
+            Action::Variables(names) => env_files::check_loaded(node, members, &names)?,
+            Action::Objection(reason) => objections::raise(node, members, &reason)?,
+            Action::Admit(_) => own_processes::admit(node, members).await,
         }
         Ok("accepted\n".to_owned())
     }
 
+    async fn listen(&self, site: &Site, addresses: Vec<site::Address>, replace: bool) -> Result<String, String> {
+        let node = &self.context;
+        // The node forwards to a stock server whose port is also its own.
+        if let Some(reason) = site.failure().filter(|_| !node.settings().config.has_public_client_port()) {
+            return Ok(format!("failed stock {reason}\n"));
+        }
+        match site::certificate_of(&addresses) {
+            Ok(certificate) => site.set_certificate(certificate),
+            Err(why) => return Ok(format!("failed 0 {why}\n")),
+        }
+        let bindings: Vec<Binding> = addresses.into_iter().map(Binding::from).collect();
+        bindings.iter().try_for_each(|binding| ports::check_admin_port(node, binding.address))?;
+        if replace {
+            site.clear_bindings();
+        }
+        if let Err(error) = self.ports().listen(site, &bindings).await {
+            return Ok(format!("failed {} {error}\n", error.raw_os_error().unwrap_or_default()));
+        }
+        if replace {
+            self.ports().close_unused().await;
+        }
+        Ok("listening\n".to_owned())
+    }
+
     /// Applies an announcement. Returns the reply, or the reason for refusing the execution.
     fn accept(&self, members: &Members, id: &str, announcement: Announcement) -> Result<String, String> {
-        let (node, Announcement { pid, plain, settings, server, adapter, .. }) = (&self.context, announcement);
+        let Announcement { pid, plain, isolates, expects_adapter, processes, settings, server, adapter, .. } =
+            announcement;
+        let node = &self.context;
         let adapter = adapter.ok_or(TOO_OLD)?;
         adapter::check(&node.settings().config, &adapter)?;
+        own_processes::check(node, members, adapter.name.is_some(), processes)?;
         adopt(node, &settings);
         adapter::report(node, &server, &adapter);
         members.site().set_stock(None);
-        members.update(id, |it| (it.pid, it.is_plain, it.options, it.adapter) = (pid, plain, settings, Some(adapter)));
+        let kind = match (plain, isolates) {
+            (true, _) => Kind::Plain,
+            (false, true) => Kind::Isolable,
+            (false, false) => Kind::Shared,
+        };
+        members.update(id, |it| {
+            (it.pid, it.kind, it.expects_adapter) = (pid, kind, expects_adapter);
+            (it.options, it.adapter) = (settings, Some(adapter));
+        });
+        self.divide_if_undecided(members);
         node.application.add_worker(id);
         // A Python process can link before it knows that it is no job.
         if node.workers.links().iter().any(|link| link.is_foreign() && link.hello().id == id) {
             Vetting(node).review();
         }
         Ok("accepted\n".to_owned())
+    }
+
+    fn divide_if_undecided(&self, members: &Members) {
+        if own_processes::is_undecided(&self.context.settings().config) {
+            members.divide();
+        }
     }
 
     fn report_rooms(&self, members: &Members, table: &str) {
@@ -276,14 +310,14 @@ impl Control {
         }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
         let members = self.execution(&first.token)?;
-        let (id, mut announced) = (first.worker.clone(), Some(first));
+        let (id, is_revised, mut announced) = (first.worker.clone(), first.revision.is_some(), Some(first));
         let (mut requests, mut sent) = (members.requests(), Requests::default());
         loop {
             let mut text = String::new();
             if let Some(announcement) = announced.take() {
                 text = self.accept(&members, &id, announcement).unwrap_or_else(|reason| members.site().refuse(reason));
             }
-            text += &sent.advance(*requests.borrow_and_update());
+            text += &sent.advance(*requests.borrow_and_update(), is_revised);
             // A write fails only if the process has ended, which the next read reports.
             let _ = writer.write_all(text.as_bytes()).await;
             tokio::select! {
@@ -306,6 +340,7 @@ impl Control {
             }
         }
         members.remove(&id);
+        self.divide_if_undecided(&members);
         self.context.application.remove_worker(&id);
         Ok(())
     }

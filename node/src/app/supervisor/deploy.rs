@@ -4,7 +4,7 @@
 //! - A restart starts no process before all have stopped. A reload replaces one after the other, and ends at a failure.
 //! - A failed reload leaves the directory and the variables as they were.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc};
 
 use futures_util::future::join_all;
 use tokio::sync::{Barrier, mpsc, oneshot};
@@ -71,7 +71,7 @@ pub(super) async fn drive<'a>(
     tokio::join!(runner.shut_down(), stragglers.stop()).0
 }
 
-pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Request>]) -> Infallible {
+pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Request>]) -> ! {
     let (node, environment) = (launcher.node(), launcher.environment());
     loop {
         let (options, update) = node.reloads.requested().await;

@@ -1,4 +1,4 @@
-//! Warns about variables in the application's environment files that do not have their intended effect.
+//! Finds the variables in the application's environment files that would not have their intended effect.
 //!
 //! Invariant: only names are kept from a file, because its values can be secrets.
 
@@ -11,69 +11,105 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::sleep;
+use tokio::time::timeout;
 
-use super::{environment::Environment, group::Processes, workers::Workers};
-use crate::{config::SECRET_VARIABLES, platform};
+use super::{environment::Environment, group::Processes, members::Members, objections, preload, workers::Workers};
+use crate::{
+    config::{NodeConfig, SECRET_VARIABLES, variable_meant_by},
+    platform,
+    state::NodeState,
+};
 
 const CUSTOMARY_FILE: &str = ".env";
 const FILE_BYTES_MAX: u64 = 1 << 20;
-const FLAGS: [&str; 2] = ["--env-file", "--env-file-if-exists"];
 /// These read their file when Python has already started, so it cannot have set `PYTHONPATH` without Starling either.
 const LATE_READERS: [&str; 2] = ["uvicorn", "flask"];
-/// Starling sets these, and a runtime takes from its file only the variables that are not set.
-const HIDDEN: [&str; 2] = ["NODE_OPTIONS", "PYTHONPATH"];
+const REMEDY: &str = "in the environment of the starling command";
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The warnings that have been logged.
+/// The last warning that has been logged.
 #[derive(Default)]
-pub(super) struct EnvFiles(Mutex<BTreeSet<String>>);
+pub(super) struct EnvFiles(Mutex<String>);
 
 impl EnvFiles {
-    /// Examines `.env`, and the files that these command lines name.
-    pub(super) fn check(&self, environment: &Environment, lines: &[Vec<String>]) {
-        let directory = environment.folders().running;
-        let of_uv = environment.variable("UV_ENV_FILE").map(PathBuf::from);
-        let named = lines.iter().flat_map(|line| files_in(line)).chain(of_uv).map(|file| (file, true));
-        for (file, is_read_by_runtime) in named.chain([(CUSTOMARY_FILE.into(), false)]) {
-            let mut names = names_in(&read(&directory.join(&file)));
-            names.retain(|name| environment.variable(name).is_none());
-            for warning in warnings(&file, &names, is_read_by_runtime) {
-                if self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.clone()) {
-                    tracing::warn!("{warning}");
-                }
-            }
-        }
-    }
-
-    /// Examines the processes that a script or a package manager starts, until the execution serves.
-    pub(super) async fn watch(&self, environment: &Environment, processes: Processes, workers: Workers<'_>) {
-        let mut pause = FIRST_PAUSE;
-        loop {
-            sleep(pause).await;
-            let is_last = workers.is_stock() || !workers.members().all().is_empty();
-            let read_lines = |pids: &[u32]| pids.iter().map(|pid| platform::arguments_of(*pid)).collect::<Vec<_>>();
-            self.check(environment, &processes.inspect(read_lines).await);
-            if is_last {
-                return;
-            }
-            pause = pause.saturating_mul(2);
+    /// Examines `.env`. That is no reason for a refusal, because the file may be stale or belong to another program.
+    pub(super) fn warn_if_unread(&self, node: &NodeState, environment: &Environment) {
+        let mut names = names_in(&read(&environment.folders().running.join(CUSTOMARY_FILE)));
+        names.retain(|name| environment.variable(name).is_none());
+        let unread = lacking(&node.settings().config, &names);
+        let previous = std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), unread.clone());
+        if !unread.is_empty() && unread != previous {
+            tracing::warn!("the node does not read {CUSTOMARY_FILE}: if it should apply, set {unread} {REMEDY}");
         }
     }
 }
 
-/// The files that a command line passes to a runtime. An argument can be a shell's script.
-fn files_in(line: &[String]) -> Vec<PathBuf> {
+/// Checks the `names` of the variables that a process has loaded, or has received from a script.
+pub(super) fn check_loaded(node: &NodeState, members: &Members, names: &[String]) -> Result<(), String> {
+    let unread = lacking(&node.settings().config, names);
+    if unread.is_empty() {
+        return Ok(());
+    }
+    let reason = format!("the application has loaded settings that the node does not get: set {unread} {REMEDY}");
+    objections::raise(node, members, &reason)
+}
+
+/// Lists the node's settings among `names` that it does not have.
+fn lacking<'a>(config: &NodeConfig, names: impl IntoIterator<Item = &'a String>) -> String {
+    let lacked = |name: &String| match name.as_str() {
+        "STARLING_CLUSTER" => (!config.has_mesh()).then(|| name.clone()),
+        _ if SECRET_VARIABLES.contains(&name.as_str()) => (!config.has_mesh()).then(|| name.clone()),
+        _ => variable_meant_by(name).filter(|meant| config.sources.environment.iter().all(|(set, _)| set != meant)),
+    };
+    names.into_iter().filter_map(lacked).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
+}
+
+/// Fails if one of these command lines is that of uv, with a file whose `PYTHONPATH` Starling's would hide. The preload
+/// for Node.js examines the files of its own process.
+pub(super) fn check_path(environment: &Environment, lines: &[Vec<String>]) -> Result<(), String> {
+    if environment.variable("PYTHONPATH").is_some() || !preload::has_python() {
+        return Ok(());
+    }
+    let (directory, named) = (environment.folders().running, environment.variable("UV_ENV_FILE").unwrap_or_default());
+    let mut files = lines.iter().flat_map(|line| files_of_uv(line, &named.to_string_lossy()));
+    files.find(|file| names_in(&read(&directory.join(file))).contains("PYTHONPATH")).map_or(Ok(()), |file| {
+        let file = file.to_string_lossy().replace(char::is_control, " ");
+        Err(format!("PYTHONPATH in {file} {}: set it {REMEDY}", preload::HIDDEN))
+    })
+}
+
+/// Examines the processes that a script starts, until the execution has a worker.
+pub(super) async fn watch(environment: &Environment, processes: Processes, workers: Workers<'_>) {
+    let (members, mut pause) = (workers.members(), FIRST_PAUSE);
+    while preload::has_python() {
+        let is_last = timeout(pause, members.until(|all| !all.is_empty())).await.is_ok() || workers.is_stock();
+        let read_lines = |pids: &[u32]| pids.iter().map(|pid| platform::arguments_of(*pid)).collect::<Vec<_>>();
+        if let Err(reason) = check_path(environment, &processes.inspect(read_lines).await) {
+            return drop(members.site().refuse(reason));
+        }
+        if is_last {
+            return;
+        }
+        pause = pause.saturating_mul(2);
+    }
+}
+
+/// The files that a command line passes to uv, or else the `named` ones. An argument can be a shell's script.
+fn files_of_uv(line: &[String], named: &str) -> Vec<PathBuf> {
     let words = line.iter().flat_map(|argument| argument.split_whitespace());
+    let words = words.skip_while(|word| !Path::new(word).ends_with("uv"));
     let mut words = words.take_while(|word| !LATE_READERS.iter().any(|name| Path::new(word).ends_with(name)));
+    if words.next().is_none() {
+        return Vec::new();
+    }
     let mut files = Vec::new();
     while let Some(word) = words.next() {
         let (flag, value) = word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
-        if FLAGS.contains(&flag) {
+        if flag == "--env-file" {
             files.extend(value.or_else(|| words.next()).map(|file| file.trim_matches(['"', '\'']).into()));
         }
     }
-    files
+    if files.is_empty() { named.split_whitespace().map(PathBuf::from).collect() } else { files }
 }
 
 /// A secret manager can put a pipe there, which only the application may read.
@@ -97,50 +133,22 @@ fn names_in(text: &str) -> BTreeSet<String> {
     text.split(['\r', '\n']).filter_map(name_of).collect()
 }
 
-/// `names` are the file's variables that the operator's environment lacks.
-fn warnings(file: &Path, names: &BTreeSet<String>, is_read_by_runtime: bool) -> Vec<String> {
-    let file = file.to_string_lossy().replace(char::is_control, " ");
-    let remedy = "in the environment of the starling command";
-    let hidden = HIDDEN.iter().filter(|name| is_read_by_runtime && names.contains(**name));
-    let mut warnings: Vec<String> = hidden
-        .map(|name| {
-            format!("{name} in {file} has no effect, because Starling also sets that variable: set it {remedy}")
-        })
-        .collect();
-    let is_of_node = |name: &&str| {
-        let is_key = name.starts_with("STARLING_") && name.contains("__");
-        is_key || *name == "STARLING_CLUSTER" || SECRET_VARIABLES.contains(name)
-    };
-    let unread: Vec<&str> = names.iter().map(String::as_str).filter(is_of_node).collect();
-    if !unread.is_empty() {
-        warnings.push(format!("the node does not read {file}: set {} {remedy}", unread.join(", ")));
-    }
-    warnings
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_file_counts_if_a_runtime_gets_it() {
-        let files = |line: &[&str]| files_in(&line.iter().map(ToString::to_string).collect::<Vec<_>>());
-        assert_eq!(files(&["node", "--env-file=a", "--env-file-if-exists", "b"]), [Path::new("a"), Path::new("b")]);
+    fn a_file_counts_if_uv_gets_it() {
+        let files = |line: &[&str]| files_of_uv(&line.iter().map(ToString::to_string).collect::<Vec<_>>(), "named");
+        assert_eq!(files(&["/bin/uv", "run", "--env-file=a", "--env-file", "b"]), [Path::new("a"), Path::new("b")]);
         assert_eq!(files(&["sh", "-c", "uv run --env-file '.env' uvicorn app --env-file late"]), [Path::new(".env")]);
+        assert_eq!(files(&["uv", "run", "app.py"]), [Path::new("named")]);
+        assert!(files(&["node", "--env-file=a"]).is_empty());
     }
 
     #[test]
     fn only_names_with_a_value_are_read() {
         let text = "\u{feff}A=1\r\nexport B = 'two'\n# C=3\nD=\nE=\"\"\nsome text = 4\n";
         assert_eq!(names_in(text), ["A".to_owned(), "B".to_owned()].into());
-    }
-
-    #[test]
-    fn a_hidden_variable_is_reported_only_for_a_file_of_the_runtime() {
-        let names = names_in("NODE_OPTIONS=-x\nSTARLING_SECRET=hunter2\nSTARLING_REPLAY__LAST=5\nSTARLING_URL=u");
-        let [late, early] = [false, true].map(|is_of_runtime| warnings(Path::new(".env"), &names, is_of_runtime));
-        assert_eq!(late, early[1..]);
-        assert!(early[0].starts_with("NODE_OPTIONS in .env has no effect"));
-        assert!(late[0].contains("set STARLING_REPLAY__LAST, STARLING_SECRET in the") && !late[0].contains("hunter2"));
     }
 }

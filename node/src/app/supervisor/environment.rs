@@ -3,7 +3,7 @@
 //! Invariant: the directory and the Node.js package are looked up at each start, so that a reload finds a new release.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env,
     ffi::{OsStr, OsString},
     io::{self, IsTerminal},
@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
-use super::{directory, facts, preload, private_port::PrivatePort};
+use super::{directory, facts, own_processes, preload, private_port::PrivatePort};
 use crate::{
     config::{AdapterMode, Launch, NodeConfig, Role, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
@@ -128,6 +128,7 @@ impl Environment {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
         let Source { folders: Folders { followed, .. }, mut variables } = self.source().clone();
+        let given: Vec<OsString> = variables.keys().cloned().collect();
         if config.secret().is_some() {
             variables.retain(|name, _| SECRET_VARIABLES.iter().all(|secret| name != secret));
         }
@@ -159,6 +160,7 @@ impl Environment {
             preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
         }
         preload::add_python(&mut command, variable("PYTHONPATH"));
+        add_names(&mut command, &given);
         Ok((command, port))
     }
 
@@ -179,8 +181,20 @@ impl Environment {
 /// Passes on what the supervisor can do, and what it needs of the application.
 fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     let need = if facts::feature_that_needs_a_worker(config).is_some() { ",needs_worker" } else { "" };
-    command.env("STARLING_RUN_REVISION", REVISION).env("STARLING_RUN_SETTINGS", format!("{SETTINGS}{need}"));
+    let limit = if own_processes::is_undecided(config) { ",one_process" } else { "" };
+    command.env("STARLING_RUN_REVISION", REVISION).env("STARLING_RUN_SETTINGS", format!("{SETTINGS}{need}{limit}"));
+    command.env("STARLING_RUN_LOCAL_SERVERS", launch.local_servers.join(","));
     command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
+}
+
+/// Lists the `STARLING_` variables that the command or the operator has, so that a process can find those that it has
+/// loaded itself.
+fn add_names(command: &mut Command, given: &[OsString]) {
+    let names = command.as_std().get_envs().map(|(name, _)| name).chain(given.iter().map(OsString::as_os_str));
+    let is_listed = |name: &&str| name.to_ascii_uppercase().starts_with("STARLING_");
+    let names: BTreeSet<&str> = names.filter_map(OsStr::to_str).filter(is_listed).collect();
+    let list = names.into_iter().collect::<Vec<_>>().join(",");
+    command.env("STARLING_RUN_VARIABLES", list);
 }
 
 /// Passes the process its private `address`.
@@ -242,7 +256,7 @@ mod tests {
     #[test]
     fn a_process_gets_all_settings_that_the_packages_of_0_7_0_read() {
         let settings = "own_ports,stock_fallback,auto_link,own_options,placement";
-        assert_eq!(variable(1, "STARLING_RUN_SETTINGS"), settings);
+        assert_eq!(variable(1, "STARLING_RUN_SETTINGS"), format!("{settings},one_process"));
         assert_eq!(variable(2, "STARLING_RUN_SETTINGS"), format!("{settings},needs_worker"));
     }
 }

@@ -4,12 +4,12 @@
 //! - An execution gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
 //! - A plain process then still has its clients, as on a stock server. The clients of any other have left.
 
-use std::{future::pending, io, sync::Arc, time::Duration};
+use std::{future::pending, io, time::Duration};
 
 use anyhow::Context as _;
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, Fuse, join3},
+    future::{BoxFuture, Fuse, join4},
 };
 use rustix::process::Signal;
 use tokio::{
@@ -21,13 +21,14 @@ use super::{
     claims,
     control::Control,
     ending::Ending,
-    env_files::EnvFiles,
+    env_files::{self, EnvFiles},
     environment::Environment,
     exclusive::Holdings,
     group::{Group, Processes},
     input::Input,
     members::Drain,
     output::Output,
+    own_processes,
     ports::Ports,
     private_port::PrivatePort,
     signals::Signals,
@@ -96,7 +97,7 @@ pub(super) struct Launcher<'a> {
     control: &'a Control,
     signals: &'a Signals,
     input: Input,
-    env_files: Arc<EnvFiles>,
+    env_files: EnvFiles,
 }
 
 impl<'a> Launcher<'a> {
@@ -107,7 +108,7 @@ impl<'a> Launcher<'a> {
         signals: &'a Signals,
     ) -> io::Result<Launcher<'a>> {
         let input = Input::open(environment.processes())?;
-        Ok(Launcher { node, environment, control, signals, input, env_files: Arc::default() })
+        Ok(Launcher { node, environment, control, signals, input, env_files: EnvFiles::default() })
     }
 
     pub(super) fn node(&self) -> &'a Context {
@@ -127,7 +128,8 @@ impl<'a> Launcher<'a> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
         let (mut command, _private_port) = self.environment.command(&self.node.settings().config, &control, runner)?;
         command.envs(claims::variables(self.node, port)).envs(self.control.expected_listener());
-        self.env_files.check(self.environment, &[self.environment.arguments()]);
+        self.env_files.warn_if_unread(self.node, self.environment);
+        env_files::check_path(self.environment, &[self.environment.arguments()]).map_err(anyhow::Error::msg)?;
         command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
@@ -135,11 +137,12 @@ impl<'a> Launcher<'a> {
         members.set_processes(processes);
         let Launcher { node, environment, control, signals, .. } = *self;
         let workers = Workers::new(node, members);
-        let (env_files, watched) = (self.env_files.clone(), workers.clone());
-        let detection = join3(
+        let watched = workers.clone();
+        let detection = join4(
             stock::detect(node, environment, processes, workers.clone()),
             unloaded::watch(node, environment, (pid, processes), workers.clone()),
-            async move { env_files.watch(environment, processes, watched).await },
+            env_files::watch(environment, processes, workers.clone()),
+            async move { own_processes::watch(node, watched.members()).await },
         );
         let detection = Mutex::new(detection.map(drop).boxed().fuse());
         Ok(Execution {

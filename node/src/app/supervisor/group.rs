@@ -5,7 +5,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     io,
     process::{ExitStatus, Stdio},
     sync::{Mutex, MutexGuard, PoisonError},
@@ -42,7 +41,7 @@ pub(super) fn signal_commands(signal: Signal) {
 }
 
 /// As process 1 of a container, waits for the orphans that it inherits. They would otherwise fill the process table.
-pub(super) async fn reap_orphans() -> io::Result<Infallible> {
+pub(super) async fn reap_orphans() -> io::Result<!> {
     if std::process::id() != 1 {
         return std::future::pending().await;
     }

@@ -6,7 +6,7 @@
 //! Invariant: only root and the node's own user get the key or can send an update. The admin port cannot distinguish
 //! local users.
 
-use std::{convert::Infallible, io, net::SocketAddr, time::Duration};
+use std::{io, net::SocketAddr, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rustix::process::geteuid;
@@ -33,12 +33,12 @@ const UPDATE_BYTES_MAX: u64 = 8 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn serve(node: &NodeState, environment: &Environment) -> Infallible {
+pub(super) async fn serve(node: &NodeState, environment: &Environment) -> ! {
     let listener = match bind() {
         Ok(listener) => listener,
         Err(error) => {
             tracing::warn!(%error, "cannot open a Unix socket, so commands cannot find this application from its folder");
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         }
     };
     let mut connections = FuturesUnordered::new();

@@ -2,12 +2,22 @@
 //!
 //! Invariant: a request is state, so a worker that connects later gets it too.
 
-use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use tokio::sync::watch;
 
 use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
 use crate::state::application::sharing::AdapterUse;
+
+/// The most objections that are reported for one execution.
+const OBJECTIONS_MAX: usize = 16;
 
 /// A worker with an open control connection.
 #[derive(Clone, Debug, Default)]
@@ -15,10 +25,29 @@ pub(super) struct Member {
     pub(super) pid: Option<u32>,
     pub(super) options: ServerOptions,
     pub(super) adapter: Option<AdapterUse>,
-    pub(super) is_plain: bool,
+    pub(super) kind: Kind,
+    /// Whether it has loaded the package of an adapter, which it may still set.
+    pub(super) expects_adapter: bool,
     /// Its reply to `settle`: whether it is ready for its signal.
     pub(super) settled: Option<bool>,
     pub(super) drained: bool,
+}
+
+impl Member {
+    pub(super) fn lacks_adapter(&self) -> bool {
+        self.adapter.as_ref().is_some_and(|adapter| adapter.name.is_none())
+    }
+}
+
+/// How far a worker's application is like one for a single stock server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Kind {
+    #[default]
+    Shared,
+    /// It can limit its broadcasts to its own clients.
+    Isolable,
+    /// It also gets its signal before its clients leave.
+    Plain,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -39,26 +68,31 @@ struct Settle {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Requests {
+    /// Whether another generation runs.
     is_isolated: bool,
+    /// Whether the execution has several workers, which must not reach each other's clients.
+    is_divided: bool,
     is_leaving: bool,
     settle: Settle,
     drain: Option<Drain>,
 }
 
 impl Requests {
-    /// The lines that bring a worker from `self` to `wanted`.
-    pub(super) fn advance(&mut self, wanted: Requests) -> String {
+    /// The lines that bring a worker from `self` to `wanted`. The Python package of 0.7.0, which announces no
+    /// revision, understands `drain` only with one number.
+    pub(super) fn advance(&mut self, wanted: Requests, is_revised: bool) -> String {
         let sent = std::mem::replace(self, wanted);
         let Settle { responses, needs_handler, .. } = wanted.settle;
+        let [was_isolated, is_isolated] = [sent, wanted].map(|it| it.is_isolated || it.is_divided);
         let lines = [
-            (wanted.is_isolated != sent.is_isolated, format!("isolate {}\n", u8::from(wanted.is_isolated))),
+            (is_isolated != was_isolated, format!("isolate {}\n", u8::from(is_isolated))),
             (wanted.is_leaving != sent.is_leaving, format!("leaving {}\n", u8::from(wanted.is_leaving))),
             (wanted.settle != sent.settle, format!("settle {} {}\n", responses.as_millis(), u8::from(needs_handler))),
         ];
-        let drain = wanted
-            .drain
-            .filter(|_| wanted.drain != sent.drain)
-            .map(|Drain { window, responses }| format!("drain {} {}\n", window.as_millis(), responses.as_millis()));
+        let drain = wanted.drain.filter(|_| wanted.drain != sent.drain).map(|Drain { window, responses }| {
+            let responses = if is_revised { format!(" {}", responses.as_millis()) } else { String::new() };
+            format!("drain {}{responses}\n", window.as_millis())
+        });
         lines.into_iter().filter(|(is_new, _)| *is_new).map(|(_, line)| line).chain(drain).collect()
     }
 }
@@ -72,6 +106,9 @@ pub(super) struct Members {
     site: Site,
     reservation: Reservation,
     processes: OnceLock<Processes>,
+    is_on_trial: AtomicBool,
+    /// The objections that have been reported.
+    objections: Mutex<Vec<String>>,
 }
 
 impl Members {
@@ -100,9 +137,31 @@ impl Members {
         &self.site
     }
 
-    pub(super) fn is_plain(&self) -> bool {
+    /// The kind of the execution's only worker.
+    pub(super) fn kind(&self) -> Kind {
         let all = self.by_id.borrow();
-        all.len() == 1 && all.values().all(|member| member.is_plain)
+        all.values().next().filter(|_| all.len() == 1).map(|member| member.kind).unwrap_or_default()
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        self.kind() == Kind::Plain
+    }
+
+    /// Whether a refusal of the execution would interrupt no service.
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.is_on_trial.load(Relaxed)
+    }
+
+    pub(super) fn set_on_trial(&self, is_on_trial: bool) {
+        self.is_on_trial.store(is_on_trial, Relaxed);
+    }
+
+    /// Returns whether the objection should be reported.
+    pub(super) fn note_objection(&self, reason: &str) -> bool {
+        let mut all = self.objections.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = all.len() < OBJECTIONS_MAX && all.iter().all(|known| known != reason);
+        all.extend(is_new.then(|| reason.to_owned()));
+        is_new
     }
 
     /// Changes a worker, which is added if it is new.
@@ -116,8 +175,13 @@ impl Members {
 
     /// Completes when `condition` holds for every worker that is left.
     pub(super) async fn until_all(&self, condition: impl Fn(&Member) -> bool) {
+        self.until(|members| members.values().all(&condition)).await;
+    }
+
+    /// Completes when `condition` holds for the workers.
+    pub(super) async fn until(&self, condition: impl FnMut(&BTreeMap<String, Member>) -> bool) {
         // This cannot fail, because `self` holds the sender.
-        let _ = self.by_id.subscribe().wait_for(|members| members.values().all(&condition)).await;
+        let _ = self.by_id.subscribe().wait_for(condition).await;
     }
 
     pub(super) fn requests(&self) -> watch::Receiver<Requests> {
@@ -126,6 +190,12 @@ impl Members {
 
     pub(super) fn isolate(&self, is_isolated: bool) {
         self.requests.send_modify(|requests| requests.is_isolated = is_isolated);
+    }
+
+    /// Isolates the workers from each other if there are several.
+    pub(super) fn divide(&self) {
+        let is_divided = self.by_id.borrow().len() > 1;
+        self.requests.send_modify(|requests| requests.is_divided = is_divided);
     }
 
     pub(super) fn expect_closures(&self, is_leaving: bool) {
@@ -152,6 +222,7 @@ mod tests {
         members.isolate(true);
         members.drain(Drain { window: Duration::from_secs(5), responses: Duration::from_secs(2) });
         let (wanted, mut sent) = (*members.requests().borrow(), Requests::default());
-        assert_eq!([sent.advance(wanted), sent.advance(wanted)], ["isolate 1\ndrain 5000 2000\n", ""]);
+        assert_eq!([sent.advance(wanted, true), sent.advance(wanted, true)], ["isolate 1\ndrain 5000 2000\n", ""]);
+        assert_eq!(Requests::default().advance(wanted, false), "isolate 1\ndrain 5000\n");
     }
 }

@@ -29,6 +29,8 @@ const MISSING: &str = "the package starling-worker is missing: install it in the
 const IGNORED: &str = "its Python runs with -E, -I or -S, which keeps Starling from loading: remove that option";
 const BUN: &str = "it runs on Bun, into which Starling cannot load: run it on Node.js";
 pub(super) const DENIED: &str = "the permissions of its runtime keep Starling from loading";
+/// A runtime takes from its environment file only the variables that are not set. The Node.js preload prints this too.
+pub(super) const HIDDEN: &str = "would have no effect, because Starling also sets that variable";
 /// What Node.js and Deno print about a missing permission.
 const DENIALS: [&str; 3] = ["ERR_ACCESS_DENIED", "NotCapable", "run again with the --allow-"];
 
@@ -58,6 +60,11 @@ pub(super) fn add_python(command: &mut Command, existing: Option<OsString>) {
         path.extend([":".into(), existing]);
     }
     command.env("PYTHONPATH", path);
+}
+
+/// Whether Starling sets `PYTHONPATH`.
+pub(super) fn has_python() -> bool {
+    installed(&own_program(), "python").is_some()
 }
 
 fn own_program() -> PathBuf {
@@ -155,8 +162,12 @@ pub(super) fn shows_taken_port(output: &str) -> bool {
     output.contains(" in use")
 }
 
-/// With the preload, no server fails to listen on the node's port.
+/// The cause of an exit, if the output shows one that concerns the preload.
 pub(super) fn hint_after_exit(output: &str, client_port: SocketAddr) -> String {
+    if let Some(line) = output.lines().find(|line| line.contains(HIDDEN)) {
+        return format!(": {}", line.trim_start_matches("error: ").replace(char::is_control, " "));
+    }
+    // With the preload, no server fails to listen on the node's port.
     let is_refused = |line: &str| line.contains("EADDRINUSE") && line.ends_with(&format!(":{}", client_port.port()));
     if output.lines().any(is_refused) { format!("; perhaps {REPLACED}") } else { String::new() }
 }

@@ -105,7 +105,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             () = self.node.shutdown.reaches(Urgency::Paced) => return Err(Failure::new(STOPPING)),
             _ = stopped.wait() => {}
         }
-        let mut new = self.start()?;
+        let mut new = self.start(false)?;
         let candidate = Candidate::of(&new);
         let serves = async {
             self.probe(&candidate, true).await?;
@@ -146,9 +146,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
             ));
         }
         let (holdings, old_workers) = (self.holdings(old).await?, old.workers());
-        let mut new = self.start()?;
+        let mut new = self.start(true)?;
         let candidate = Candidate::of(&new);
-        let is_isolated = old_workers.is_plain() && old_workers.others() == 0;
+        let is_isolated = old_workers.is_isolable() && old_workers.others() == 0;
         for workers in [&old_workers, &candidate.workers] {
             workers.members().isolate(is_isolated);
         }
@@ -165,8 +165,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
         result
     }
 
-    fn start(&self) -> Result<Execution<'a>, Failure> {
-        self.runner.start().map_err(|error| Failure::new(format!("{error:#}")))
+    fn start(&self, is_beside_old: bool) -> Result<Execution<'a>, Failure> {
+        self.runner.start(is_beside_old).map_err(|error| Failure::new(format!("{error:#}")))
     }
 
     fn progress(&self, text: &str) {

@@ -25,6 +25,8 @@ use crate::{
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
+/// The first process is on trial until it has served for this long, because it may fork its children one by one.
+const TRIAL: Duration = Duration::from_secs(10);
 /// A start may take this many times as long as the last one.
 const START_FACTOR: u32 = 2;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -84,12 +86,15 @@ impl<'a> Runner<'a> {
     }
 
     /// Starts a process, which is not yet that of the runner.
-    pub(super) fn start(&self) -> anyhow::Result<Execution<'a>> {
-        self.launcher.start(self.number, self.port)
+    pub(super) fn start(&self, is_beside_old: bool) -> anyhow::Result<Execution<'a>> {
+        let execution = self.launcher.start(self.number, self.port)?;
+        execution.workers().members().set_on_trial(is_beside_old || !self.has_served);
+        Ok(execution)
     }
 
     /// Makes `new` the process of the runner, and returns the previous one.
     pub(super) async fn replace(&mut self, new: Execution<'a>) -> Option<Execution<'a>> {
+        new.workers().members().set_on_trial(!self.has_served);
         let old = self.set_current(new);
         self.vitals = Vitals::new(State::New, Instant::now());
         self.check().await;
@@ -147,10 +152,10 @@ impl<'a> Runner<'a> {
     }
 
     /// # Errors
-    /// The first process could not be started, or exited before it served.
+    /// The first process could not be started, exited before it served, or was refused on its trial.
     pub(super) async fn apply(&mut self, change: Change) -> anyhow::Result<()> {
         match change {
-            Change::StartDue => match self.start() {
+            Change::StartDue => match self.start(false) {
                 Ok(execution) => drop(self.set_current(execution)),
                 Err(error) if self.has_served => self.back_off(&format!("{error:#}")),
                 Err(error) => return Err(error),
@@ -161,6 +166,7 @@ impl<'a> Runner<'a> {
                 self.findings.hold = None;
                 let (node, environment) = (self.launcher.node(), self.launcher.environment());
                 let absence = unloaded::reason_for_taken_port(node, environment, execution.workers().members());
+                let is_refused = matches!(ending, Ending::Refused(_)) && execution.workers().members().is_on_trial();
                 let output = execution.kill().await.output;
                 let mut absence = absence.filter(|_| preload::shows_taken_port(&output));
                 if !self.has_served && preload::shows_denial(&output) {
@@ -176,7 +182,7 @@ impl<'a> Runner<'a> {
                     }
                 }
                 let ending = absence.map_or(ending, |reason| Ending::Refused(stock::refusal_at(node, &reason)));
-                if !self.has_served {
+                if !self.has_served || is_refused {
                     return Err(self.failed_start(ending, &output));
                 }
                 self.back_off(&ending.to_string());
@@ -225,6 +231,9 @@ impl<'a> Runner<'a> {
             (self.findings.holdings, self.has_served) = (Some(execution.holdings().await), true);
             // An application may change its user only after it listens.
             privileges::warn_if_only_node_is_root(execution.processes(), execution.workers().members()).await;
+        }
+        if self.vitals.has_been(State::Serving, TRIAL, now) {
+            execution.workers().members().set_on_trial(false);
         }
         if self.vitals.has_hung_too_long(node.settings().own_pause(), now) {
             self.stop(Occasion::Restart).await;

@@ -2,7 +2,6 @@
 //! one kills the application.
 
 use std::{
-    convert::Infallible,
     io,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
@@ -15,7 +14,7 @@ use super::group;
 use crate::runtime::{clock, echo::Echo};
 
 /// Passes on the signals with which operators make a server reload, reopen its logs or open its inspector.
-pub(super) async fn pass_on() -> io::Result<Infallible> {
+pub(super) async fn pass_on() -> io::Result<!> {
     let mut streams = Vec::new();
     for number in [Signal::USR1, Signal::USR2] {
         streams.push((number, signal(SignalKind::from_raw(number.as_raw()))?));

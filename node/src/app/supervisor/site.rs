@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use tokio::sync::watch;
 
 use super::facts::Report;
@@ -53,6 +53,12 @@ pub(super) enum Action {
     Inspector(bool),
     /// The process with this id has loaded the worker package, whatever its variables are.
     Loaded(u32),
+    /// The names of the `STARLING_` variables that the process has, although the supervisor has not passed them.
+    Variables(Vec<String>),
+    /// The process would give wrong results for this reason.
+    Objection(String),
+    /// A child of a `cluster` without an adapter is about to take clients.
+    Admit(IgnoredAny),
 }
 
 #[derive(Deserialize)]

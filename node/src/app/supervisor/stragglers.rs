@@ -2,7 +2,7 @@
 //!
 //! Invariant: a straggler is paused as soon as it links, and is stopped once it has started.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{
@@ -29,7 +29,7 @@ pub(super) struct Stragglers<'a> {
 
 impl<'a> Stragglers<'a> {
     /// Also returns the future that runs them.
-    pub(super) fn new() -> (Stragglers<'a>, impl Future<Output = Infallible>) {
+    pub(super) fn new() -> (Stragglers<'a>, impl Future<Output = !>) {
         let (queue, mut added) = mpsc::unbounded_channel::<Straggler<'a>>();
         let run = async move {
             let mut running = FuturesUnordered::new();

@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::members::{Drain, Member, Members};
+use super::members::{Drain, Kind, Member, Members};
 use crate::{
     links::vetting::Vetting,
     shard::context::Context,
@@ -114,6 +114,11 @@ impl<'a> Workers<'a> {
     /// Whether the whole application is one Node.js process that uses nothing of Starling.
     pub(super) fn is_plain(&self) -> bool {
         runs_alone(self.node) && self.members.is_plain()
+    }
+
+    /// Whether the whole application is one process whose broadcasts concern only its own clients.
+    pub(super) fn is_isolable(&self) -> bool {
+        runs_alone(self.node) && self.members.kind() != Kind::Shared
     }
 
     /// The number of workers of other executions and machines that have clients, or can get some.

@@ -102,7 +102,7 @@ fn expiry(cert: &str, expires: i64, now: u64) -> Finding {
 pub(super) fn redis(config: &NodeConfig) -> Option<Finding> {
     const ABOUT: &str = "redis";
     let settings = &config.bridge.redis;
-    let (url, probed) = (settings.url.as_ref()?, redis::probe(settings)?);
+    let (url, probed) = (settings.url.as_ref()?, redis::probe(config)?);
     Some(match probed {
         Ok(()) => Finding::ok(ABOUT, format!("{url} answers, and lets the bridge subscribe")),
         Err(error) => {

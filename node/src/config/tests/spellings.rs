@@ -95,11 +95,21 @@ fn a_variable_means_the_same_with_quotes_spaces_and_the_syntax_of_the_file() {
 }
 
 #[test]
-fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
+fn another_spelling_of_the_variable_of_a_key_is_refused() {
     for (name, meant) in [
         ("STARLING_AUTH_ANONYMOUS", "STARLING_AUTH__ANONYMOUS"),
         ("STARLING_AUTH_JWT_KEY_FILE", "STARLING_AUTH__JWT__KEY_FILE"),
         ("starling_auth__anonymous", "STARLING_AUTH__ANONYMOUS"),
+    ] {
+        let problems = from_environment(name, "false").unwrap_err();
+        assert!(problems[0].starts_with("error[C014]") && problems[0].contains(meant), "{problems:?}");
+        assert!(from_environment(name, "").is_ok(), "{name}");
+    }
+}
+
+#[test]
+fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
+    for (name, meant) in [
         ("STARLING_LOG_LEVEL", "STARLING_LOG__FILTER"),
         ("STARLING_CONFIG", "--config"),
         ("STARLING_COMPRESSION", "STARLING_COMPRESSION__ENABLED"),

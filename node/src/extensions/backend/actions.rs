@@ -2,7 +2,8 @@
 //!
 //! Rooms are ordered independently of each other, and a packet for the socket itself passes through no room. To keep
 //! the reply's order for every client, an action starts when the previous one is acknowledged, and its recipients first
-//! get what earlier actions have published elsewhere. An action that fails is logged, and the rest still runs.
+//! get what earlier actions have published elsewhere. An action that fails is logged, and the rest still runs. A join
+//! beyond `limits.rooms_per_socket` also refuses the client's request.
 
 use std::{collections::VecDeque, fmt::Display, time::Duration};
 
@@ -42,18 +43,20 @@ pub(super) enum Action {
     Disconnect,
 }
 
-/// Starts the actions, and returns `outcome` if they finish at once. Otherwise returns a `Deferred` that yields
-/// `outcome` when they have finished. It does not wait for a final disconnect.
+/// Starts the actions, and returns the `outcome` if they finish at once. Otherwise returns a `Deferred` that yields it
+/// when they have finished. It does not wait for a final disconnect. `outcome` gets the refusal of a join at the limit.
 pub(super) fn run<T: 'static>(
     socket: &mut Socket<'_>,
     actions: VecDeque<Action>,
-    outcome: T,
+    outcome: impl FnOnce(&mut Socket<'_>, Option<Refused>) -> T + 'static,
 ) -> Result<T, Deferred<T>> {
     let (running, mut finished) = oneshot::channel();
-    Sequence { actions, published: IndexSet::new(), flushed: false, _running: running }.resume(socket);
+    Sequence { actions, published: IndexSet::new(), flushed: false, refusal: None, running }.resume(socket);
     match finished.try_recv() {
-        Err(oneshot::error::TryRecvError::Empty) => Err(Deferred::new(finished, move |_, _| outcome)),
-        Ok(()) | Err(oneshot::error::TryRecvError::Closed) => Ok(outcome),
+        Err(oneshot::error::TryRecvError::Empty) => {
+            Err(Deferred::new(finished, move |socket, refusal| outcome(socket, refusal.ok().flatten())))
+        }
+        ended => Ok(outcome(socket, ended.ok().flatten())),
     }
 }
 
@@ -63,8 +66,10 @@ struct Sequence {
     published: IndexSet<ByteString>,
     /// Whether the recipients of the next action have received everything in `published`.
     flushed: bool,
-    /// Dropped with the sequence, which signals its end.
-    _running: oneshot::Sender<()>,
+    /// Set once a join has met `limits.rooms_per_socket`.
+    refusal: Option<Refused>,
+    /// Signals the end of the sequence, also when it is dropped.
+    running: oneshot::Sender<Option<Refused>>,
 }
 
 impl Sequence {
@@ -76,7 +81,7 @@ impl Sequence {
                 Action::Join(room) => match socket.join(&*room) {
                     Ok(joining) => {
                         return joining.then(move |socket, joined| {
-                            joined.map_or_else(|why| join_failed(&room, &why), drop);
+                            joined.map_or_else(|why| self.note_failed_join(&room, why), drop);
                             self.resume(socket);
                         });
                     }
@@ -111,11 +116,26 @@ impl Sequence {
                 }
                 Action::Ack(ack, args, default) => {
                     self.flush_own(socket);
+                    if let Some(why) = &self.refusal {
+                        socket.refuse(ack, why);
+                        continue;
+                    }
                     let args = args.unwrap_or_else(|| Args::text(default(socket)));
                     socket.ack(ack, &args).unwrap_or_else(|error| failed("ack", "", error));
                 }
                 Action::Disconnect => disconnect(socket),
             }
+        }
+        // The socket may have left, and its receiver with it.
+        let _ = self.running.send(self.refusal);
+    }
+
+    fn note_failed_join(&mut self, room: &str, why: Refused) {
+        if why.code == Code::LimitReached {
+            log_room_limit();
+            self.refusal = Some(why);
+        } else {
+            log("join", room, &why);
         }
     }
 
@@ -148,12 +168,8 @@ pub(super) fn disconnect(socket: &mut Socket<'_>) {
     }
 }
 
-fn join_failed(room: &str, why: &Refused) {
-    if why.code == Code::LimitReached {
-        warn_limited!(room = %excerpt(room), %why, "a hook reply joins more rooms than limits.rooms_per_socket allows");
-    } else {
-        log("join", room, why);
-    }
+pub(super) fn log_room_limit() {
+    warn_limited!("refused a client, because a hook reply joins more rooms than limits.rooms_per_socket allows");
 }
 
 fn failed(action: &str, name: &str, error: EmitError) {

@@ -3,7 +3,7 @@
 //! A reply is parsed completely before it has any effect. `null` means that a field is absent. An unknown field is an
 //! error, because it may be a misspelt `error`. With `error`, only `disconnect` has an effect.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use http::StatusCode;
 use protocol::socketio::Args;
@@ -82,8 +82,14 @@ impl HookReply {
     }
 
     /// Applies the reply to a `connect` call. `so_far` is the identity from the token or the embedding program;
-    /// `anonymous` admits clients without a user.
-    pub(crate) fn admission(self, so_far: Identity, on_connect: OnConnect, anonymous: bool) -> Admission {
+    /// `anonymous` admits clients without a user, and `rooms_max` is `limits.rooms_per_socket`.
+    pub(crate) fn admission(
+        self,
+        so_far: Identity,
+        on_connect: OnConnect,
+        anonymous: bool,
+        rooms_max: usize,
+    ) -> Admission {
         if let Some(why) = self.error {
             return Admission::Refuse(why);
         }
@@ -94,13 +100,36 @@ impl HookReply {
         if identity.until.is_some_and(|until| until.saturating_mul(1_000) <= clock::wall_ms()) {
             return Admission::Refuse(Refused::new(Code::Unauthorized, "the session has ended"));
         }
+        if self.count_first_rooms(&identity) > rooms_max {
+            actions::log_room_limit();
+            return Admission::Refuse(Refused::new(
+                Code::LimitReached,
+                format!("a socket may be in {rooms_max} rooms"),
+            ));
+        }
         let on_connect = move |socket: &mut Socket<'_>| {
             on_connect(socket);
-            if let Err(running) = actions::run(socket, self.into_actions(None), Handled::Yes) {
+            // The rooms of a recovered session or of the embedding program are known only now.
+            let finish = |socket: &mut Socket<'_>, refusal: Option<Refused>| {
+                if refusal.is_some() {
+                    socket.disconnect();
+                }
+                Handled::Yes
+            };
+            if let Err(running) = actions::run(socket, self.into_actions(None), finish) {
                 socket.hold_events(running);
             }
         };
         Admission::Welcome(identity, Box::new(on_connect))
+    }
+
+    /// The number of rooms that the token and this reply give a new socket, apart from its user's room.
+    fn count_first_rooms(&self, identity: &Identity) -> usize {
+        let granted = identity.grant.iter().flat_map(|grant| grant.rooms.iter());
+        let mut rooms: BTreeSet<&str> = granted.map(String::as_str).collect();
+        self.leave.iter().flatten().for_each(|room| _ = rooms.remove(&**room));
+        rooms.extend(self.join.iter().flatten().map(|room| &**room));
+        rooms.len() - usize::from(identity.room().is_some_and(|own| rooms.contains(own.as_str())))
     }
 
     /// Applies the reply to a `join` or `publish` call. The decision takes effect after the reply's actions.
@@ -111,7 +140,8 @@ impl HookReply {
         }
         let decision = if self.allow == Some(true) { Decision::Allow } else { Decision::Default };
         self.set_identity(socket);
-        actions::run(socket, self.into_actions(None), decision).unwrap_or_else(Decision::Later)
+        actions::run(socket, self.into_actions(None), |_, refusal| refusal.map_or(decision, Decision::Refuse))
+            .unwrap_or_else(Decision::Later)
     }
 
     /// Applies the reply to an event. `default` builds the acknowledgement if the reply has none.
@@ -128,7 +158,7 @@ impl HookReply {
         }
         self.set_identity(socket);
         let ack = ack.map(|ack| Action::Ack(ack, self.ack.clone(), default));
-        actions::run(socket, self.into_actions(ack), Handled::Yes).unwrap_or_else(Handled::Later)
+        actions::run(socket, self.into_actions(ack), |_, _| Handled::Yes).unwrap_or_else(Handled::Later)
     }
 
     fn identity(&self, so_far: Identity) -> Identity {

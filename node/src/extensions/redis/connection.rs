@@ -66,6 +66,9 @@ pub(crate) enum LinkError {
     /// The server is a replica, so messages published there do not reach the primary's subscribers.
     #[error("Redis is a replica (READONLY); bridge.redis.url must lead to the primary")]
     Replica,
+    /// The text follows the words "a replica".
+    #[error("Redis is a replica {0}; in a cluster, bridge.redis.url must lead to the primary")]
+    NoPrimary(String),
     #[error("bridge.redis.url leads to a Redis Sentinel that {0}")]
     Sentinel(String),
     /// The password file or the TLS configuration is unusable.
@@ -100,14 +103,16 @@ impl Link {
         at_any_address(url, |address| async move {
             match Link::dial(settings, url, address, name, limit).await? {
                 Server::Redis(link) => Ok(link),
-                Server::Sentinel { primary } => Link::follow(settings, &primary, name, limit).await,
+                Server::Sentinel { primary } => Link::follow(settings, &primary, name, limit)
+                    .await
+                    .map_err(|why| LinkError::Sentinel(format!("reports {why}"))),
             }
         })
         .await
     }
 
-    /// Connects to the primary that a Sentinel has reported.
-    async fn follow(settings: &Redis, primary: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
+    /// Connects to the primary that a Sentinel or a replica has reported. The error follows the word "reports".
+    pub(super) async fn follow(settings: &Redis, primary: &RedisUrl, name: &str, limit: usize) -> Result<Link, String> {
         let why = match at_any_address(primary, |address| Link::dial(settings, primary, address, name, limit)).await {
             Ok(Server::Redis(mut link)) => match link.query_nested(&[b"ROLE"]).await.as_deref() {
                 Ok([Part::Bytes(role), ..]) if role == "slave" => "it is a replica".to_owned(),
@@ -118,7 +123,7 @@ impl Link {
             Ok(Server::Sentinel { .. }) => "it is another Sentinel".to_owned(),
             Err(error) => error.to_string(),
         };
-        Err(LinkError::Sentinel(format!("reports the primary {}, which cannot be used: {why}", excerpt(primary))))
+        Err(format!("the primary {}, which cannot be used: {why}", excerpt(primary)))
     }
 
     async fn dial(
@@ -185,7 +190,7 @@ impl Link {
     }
 
     /// As [`Link::query`], for a reply with nested lists, which are flattened.
-    async fn query_nested(&mut self, args: &[&[u8]]) -> Result<Reply, LinkError> {
+    pub(super) async fn query_nested(&mut self, args: &[&[u8]]) -> Result<Reply, LinkError> {
         self.replies.flatten_lists(Some(sentinel::PARTS_MAX));
         let reply = self.query(args).await;
         self.replies.flatten_lists(None);

@@ -6,7 +6,7 @@
 //! not pass it on. A write that changes nothing detects this within a second; the bridge then reconnects, and resends
 //! what was in flight.
 
-use std::{collections::VecDeque, convert::Infallible, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::BytesMut;
 use tokio::time::{MissedTickBehavior, interval};
@@ -59,16 +59,16 @@ struct Publisher<'b> {
 
 impl<'b> Publisher<'b> {
     async fn open(bridge: &'b Bridge) -> Result<Publisher<'b>, LinkError> {
-        let name = format!("starling-{}-tells", bridge.context.settings().config.cluster.node);
-        let mut link = Link::open(&bridge.redis, &bridge.url, &name, REPLY_BYTES_MAX).await?;
+        let mut link = bridge.connect("tells", REPLY_BYTES_MAX).await?;
+        let needs_primary = bridge.redis.mode.tells() || bridge.context.mesh.is_some();
         // Detect a replica with a write that changes nothing: `XX` sets a key only if it exists, and this key never
         // does.
         let key = bridge.channels.probe();
         let args: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
         let can_probe = match link.request(&args).await {
             Ok(()) => true,
-            // A replica is an error only if the bridge publishes to Redis. Receiving works on a replica too.
-            Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.redis.mode.tells() => {
+            // A single node that only receives works on a replica too.
+            Err(LinkError::Refused(why)) if is_read_only(&why) && needs_primary => {
                 return Err(LinkError::Replica);
             }
             Err(LinkError::Refused(why)) => why.starts_with("OOM"),
@@ -79,7 +79,7 @@ impl<'b> Publisher<'b> {
         Ok(Publisher { bridge, link, probe: can_probe.then_some(probe), in_flight: VecDeque::new() })
     }
 
-    async fn run(&mut self) -> Result<Infallible, LinkError> {
+    async fn run(&mut self) -> Result<!, LinkError> {
         let bridge = self.bridge;
         let mut second = interval(Duration::from_secs(1));
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);

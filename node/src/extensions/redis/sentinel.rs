@@ -40,7 +40,7 @@ pub(super) fn current_address(reply: &[Part], url: &RedisUrl) -> Option<RedisUrl
     address(str::from_utf8(host).ok()?, str::from_utf8(port).ok()?, url)
 }
 
-fn address(host: &str, port: &str, url: &RedisUrl) -> Option<RedisUrl> {
+pub(super) fn address(host: &str, port: &str, url: &RedisUrl) -> Option<RedisUrl> {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     Some(RedisUrl { host, port: port.parse().ok()?, ..url.clone() })
 }

@@ -6,7 +6,7 @@
 //! - Reading pauses while the inbound buffer is full, so the backlog stays in Redis.
 //! - A change of leader takes effect at its exact position among the messages.
 
-use std::{collections::BTreeSet, convert::Infallible, pin::pin, time::Duration};
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
@@ -40,8 +40,7 @@ pub(super) async fn run(bridge: &Bridge) {
     let mut inbound = Inbound::new(bridge);
     let (mut backoff, mut rejoin, mut led) = (Backoff::new(), Rejoin::default(), None);
     loop {
-        let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
-        let error = match Link::open(&bridge.redis, &bridge.url, &name, decoder_limits(bridge).bytes).await {
+        let error = match bridge.connect("hears", decoder_limits(bridge).bytes).await {
             Ok(link) => {
                 let mut subscriber = Subscriber {
                     bridge,
@@ -83,7 +82,7 @@ struct Subscriber<'a, 'b> {
 
 impl Subscriber<'_, '_> {
     /// `led` is whether this node was the leader on its previous connection, if it has had one.
-    async fn run(&mut self, led: Option<bool>) -> Result<Infallible, LinkError> {
+    async fn run(&mut self, led: Option<bool>) -> Result<!, LinkError> {
         let is_vacant = match led {
             Some(led) => led,
             None => self.is_first_node().await?,
@@ -205,8 +204,11 @@ impl Subscriber<'_, '_> {
     /// this node subscribes by name to the request channels that it responds to, and by pattern to the rest.
     fn subscriptions(&self) -> (Vec<String>, Vec<String>) {
         let (names, settings) = (&self.bridge.channels, &self.bridge.redis);
-        let mut patterns = vec![names.broadcasts()];
         let mut channels: Vec<String> = settings.channels.iter().map(|channel| channel.name.clone()).collect();
+        if self.bridge.is_plain_feed {
+            return (Vec::new(), channels);
+        }
+        let mut patterns = vec![names.broadcasts()];
         if settings.mode == BridgeMode::Both {
             channels.extend(self.bridge.namespaces().iter().map(|namespace| names.request(namespace)));
         }

@@ -3,7 +3,7 @@
 //! Workers have no configured namespaces, so the bridge responds to requests wherever a server with the Redis adapter
 //! could send one. It writes python-socketio's format only to the channels that have a server.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::sleep;
 
@@ -36,9 +36,8 @@ pub(super) async fn run(bridge: &Bridge) {
     }
 }
 
-async fn survey(bridge: &Bridge) -> Result<Infallible, LinkError> {
-    let name = format!("starling-{}-surveys", bridge.context.settings().config.cluster.node);
-    let mut link = Link::open(&bridge.redis, &bridge.url, &name, CHANNEL_BYTES_MAX).await?;
+async fn survey(bridge: &Bridge) -> Result<!, LinkError> {
+    let mut link = bridge.connect("surveys", CHANNEL_BYTES_MAX).await?;
     link.allow_lists(CHANNELS_MAX);
     loop {
         let mut with_servers = Vec::new();

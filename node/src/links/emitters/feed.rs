@@ -176,9 +176,10 @@ impl Applier<'_> {
             if let Some(predecessor) = predecessor {
                 let _ = timeout(PREDECESSOR_TIMEOUT, predecessor.applied()).await;
             }
-            if let Some(Origin { node, stamp }) = header.origin {
+            if let Some(Origin { node, stamp, removals }) = header.origin {
                 dispatcher.set_node(NodeId(node));
                 dispatcher.dispatch_at(0, Command::After(stamp), 0).await;
+                dispatcher.dispatch_at(0, Command::AfterRemovals(removals), 0).await;
             }
             for (index, (command, bytes)) in operations.into_iter().enumerate() {
                 self.position += 1;

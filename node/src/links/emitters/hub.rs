@@ -161,7 +161,7 @@ impl Hub {
     fn stamp(&mut self) -> Origin {
         let stamp;
         (stamp, self.stamped) = self.context.workers.causes().stamp(self.next.feed, self.stamped);
-        Origin { node: self.context.node.0, stamp }
+        Origin { node: self.context.node.0, stamp, removals: self.context.workers.causes().removals(self.next.feed) }
     }
 
     /// Handles a peer's request. Dropping the responder refuses it.

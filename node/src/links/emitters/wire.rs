@@ -58,6 +58,9 @@ pub(super) struct Header {
 pub(super) struct Origin {
     pub(super) node: u16,
     pub(super) stamp: Stamp,
+    /// The last removal of each sender. A node of 0.7.0 names none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) removals: Stamp,
 }
 
 impl Header {

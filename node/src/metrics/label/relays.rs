@@ -10,6 +10,7 @@ label! {
         Ticket = "ticket", "the handshake may carry a one-time ticket, which the application would check a second time";
         Cookie = "cookie", "the response to the handshake sets a new cookie";
         Identity = "identity", "another process refused the client, or its middleware had another result";
+        StickyPolls = "sticky_polls", "only WebSockets reach other instances, so the application may keep its users in memory";
         Client = "client", "the client library uses its session before it opens the WebSocket";
         Late = "late", "the session was in use when the WebSocket arrived";
         Unavailable = "unavailable", "the node that received the WebSocket could not admit the client in time";
@@ -31,6 +32,9 @@ impl RelayCause {
             }
             RelayCause::Cookie => "set the cookie with an earlier page, or use sticky sessions",
             RelayCause::Identity => "give all instances one session store, or use sticky sessions",
+            RelayCause::StickyPolls => {
+                "use sticky sessions for WebSockets too; if any instance can serve any user, set cluster.move_sessions = \"always\""
+            }
             RelayCause::Client | RelayCause::Late => "let the client begin with a WebSocket, or use sticky sessions",
             RelayCause::Unavailable | RelayCause::Version => {
                 "this is usual in a deploy or an overload; if it lasts, use sticky sessions"

@@ -105,9 +105,12 @@ impl FirstRequest {
     ) -> Result<Movable, RelayCause> {
         let settings = node.settings();
         self.findings = findings(request, acceptance)?;
-        if settings.config.cluster.move_sessions != MoveSessions::Always {
+        let is_cautious = settings.config.cluster.move_sessions != MoveSessions::Always;
+        if is_cautious {
             check_repeatable(request, &self.findings)?;
         }
+        // The other instance must load the same session, which shows that both use one store.
+        let may_rely_on_instance = is_cautious && acceptance.is_some() && !self.findings.session;
         if node.move_policy.is_paused(clock::now()) {
             return Err(RelayCause::Identity);
         }
@@ -119,6 +122,7 @@ impl FirstRequest {
             handshake: handshake.into(),
             // Python's client polls only if it cannot upgrade, and allows one second for its CONNECT.
             upgrades_at_once: !session.is_python && upgrades_at_once(request),
+            may_rely_on_instance,
             // The client's timers have run since the first handshake, and those of the new session begin later.
             time_limit: settings.session.ping_timeout.min(settings.config.socketio.connect_timeout) / 2,
         })
@@ -132,13 +136,13 @@ impl FirstRequest {
         }
         let ends = self.ends.map(|(remote, local)| Ends { remote, local });
         let remote = RemoteAddr { address: self.peer, secure: self.secure, ends };
-        Some(remote).filter(|_| self.announced == Announced::of(session)).zip(request.body(()).ok())
+        (self.announced == Announced::of(session)).then_some(remote).zip(request.body(()).ok())
     }
 
     /// Checks that the second node has accepted the same client as the first.
     pub(super) fn compare<B>(&self, request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<(), RelayCause> {
         match findings(request, acceptance) {
-            Ok(findings) if findings == self.findings => Ok(()),
+            Ok(findings) if findings.agree_with(&self.findings) => Ok(()),
             // The first node has set no cookie, so this one lacks the client's session.
             Ok(_) | Err(RelayCause::Cookie) => Err(RelayCause::Identity),
             Err(cause) => Err(cause),

@@ -278,7 +278,7 @@ impl Fanout<'_> {
         let mut serving = self.lend_log(id)?;
         serving.skips = self.skips_by_member(id, 0, |_| true);
         let mut served = 0;
-        let mut batch = SmallVec::<[_; BATCH_MEMBERS]>::new();
+        let mut batch = SmallVec::<_, BATCH_MEMBERS>::new();
         loop {
             let members = self.rooms.next_members(id, serving.log.end());
             batch.extend(members.take(BATCH_MEMBERS.min(limit - served)));

@@ -361,8 +361,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let event = envelope::EventName::new(event, self.numeric_event);
         let payload = envelope::payload(&self.audience.namespace, event, None, args);
         Ok(match std::mem::take(&mut self.audience.rooms).as_slice() {
-            [] => SmallVec::from([self.publish_to(EVERYONE, &[]), payload)],
-            [room] => SmallVec::from([self.publish_to(room, &[]), payload)],
+            [] => SmallVec::from([self.publish_to(EVERYONE, &[], payload)]),
+            [room] => SmallVec::from([self.publish_to(room, &[], payload)]),
             rooms => self.publish_to_many(rooms, &payload),
         })
     }

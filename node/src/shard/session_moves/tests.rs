@@ -14,7 +14,8 @@ fn sid(node: u16) -> Sid {
 }
 
 fn browser() -> Movable {
-    Movable { handshake: Bytes::from_static(b"GET"), upgrades_at_once: true, time_limit: Duration::from_secs(10) }
+    let (handshake, time_limit) = (Bytes::from_static(b"GET"), Duration::from_secs(10));
+    Movable { handshake, upgrades_at_once: true, may_rely_on_instance: false, time_limit }
 }
 
 struct Fixture {
@@ -99,6 +100,25 @@ fn a_request_that_is_not_held_keeps_the_session() {
         it.wait(10_000);
         assert!(it.is_empty());
     }
+}
+
+#[test]
+fn a_session_that_may_rely_on_its_instance_moves_only_after_polls_have_crossed() {
+    let session = || Ok(Movable { may_rely_on_instance: true, ..browser() });
+    let mut it = Fixture::new(session());
+    assert_eq!(it.offer(), Err(RelayCause::StickyPolls));
+    // The WebSocket has crossed, but the next session is not held either.
+    it.moves.note_ended(sid(0));
+    it.moves.insert(sid(0), session(), it.now);
+    assert_eq!(it.request(Arrival { is_forwarded: false, ..POLL }).try_recv(), Ok(Destination::Here));
+
+    let mut it = Fixture::new(session());
+    (0..3).for_each(|_| drop(it.request(POLL)));
+    assert!(!it.policy.spreads_polls() && it.offer().is_ok());
+
+    let mut it = Fixture::new(session());
+    (0..2).for_each(|_| it.policy.note_crossed_poll());
+    assert!(it.offer().is_ok());
 }
 
 #[test]

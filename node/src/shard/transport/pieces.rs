@@ -8,7 +8,6 @@
 use std::{
     cell::RefCell,
     collections::{HashMap, VecDeque},
-    convert::Infallible,
     io::BufRead,
     pin::Pin,
     sync::{Arc, OnceLock, Weak},
@@ -147,9 +146,9 @@ impl Pieces {
 
 impl Body for Pieces {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         Poll::Ready(self.pop().map(|bytes| Ok(Frame::data(bytes))))
     }
 

@@ -60,6 +60,10 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::ListKeys(links, to) => _ = to.send(handover::list_keys(self.gateway.workers(), &links)),
             WorkerMessage::Census(census) => handover::handle_census(self.gateway, census, self.now),
             WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
+            WorkerMessage::Checked => self.gateway.workers_mut().order.handle_tick(self.now),
+            WorkerMessage::Overdue(link, bulks) => {
+                continuity::handle_overdue(self.gateway, link, bulks.as_deref(), self.now);
+            }
             WorkerMessage::Batch(Batch { link, inputs, turn, lease, .. }) => {
                 self.gateway.workers_mut().order.hold_for_turn(turn);
                 let Some(link) = self.gateway.workers().peers.get(link).cloned() else { return };

@@ -26,7 +26,7 @@ use super::{
         cancellation::cancel,
         changes::{self, Changes},
         closing::{self, close},
-        identity,
+        continuity, identity,
         membership::Membership,
         replayer::{self, Replayer},
         retainer,
@@ -330,8 +330,9 @@ impl<G: Host> Executor<'_, G> {
 
 /// Delivers the oldest frames of a room, up to the first that waits for a marker.
 pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
-    while let Some(Release { mut frame, only, timed_out }) =
-        gateway.workers_mut().order.sequencer_mut().release(room, now)
+    while !continuity::awaits_removals(gateway, room, now)
+        && let Some(Release { mut frame, only, timed_out }) =
+            gateway.workers_mut().order.sequencer_mut().release(room, now)
     {
         if timed_out {
             gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Marker).inc();

@@ -11,7 +11,13 @@ use std::{
 use mesh::NodeId;
 use tokio::sync::{Notify, futures::OwnedNotified};
 
-use super::{Cause, Stamp, Version, allowance::Allowance, backlog::Backlog};
+use super::{
+    Cause, Stamp, Standing, Version,
+    allowance::Allowance,
+    backlog::Backlog,
+    removals::{Latest, Progress},
+};
+use crate::worker::command::Bulk;
 
 /// Stamps leave out older operations. By then each node has them, or has lost the link that carried them.
 const NAMED_FOR: Duration = Duration::from_secs(10);
@@ -41,6 +47,9 @@ struct Entry {
     owed: u64,
     /// When its link ended, or a stamp last named an operation that is missing.
     used_at: Option<Instant>,
+    /// When its link last began or finished a read.
+    active_at: Option<Instant>,
+    removals: Progress,
     advanced: Arc<Notify>,
 }
 
@@ -50,6 +59,7 @@ pub(super) struct Table {
     senders: BTreeMap<u64, Entry>,
     allowances: BTreeMap<Option<NodeId>, Allowance>,
     backlog: Backlog,
+    removals: Latest,
 }
 
 /// Links and their positions.
@@ -74,7 +84,7 @@ impl Table {
     }
 
     pub(super) fn set_busy(&mut self, source: u64, is_busy: bool, is_stamped: bool, now: Instant) {
-        self.senders.entry(source).and_modify(|sender| sender.is_busy = is_busy);
+        self.senders.entry(source).and_modify(|sender| (sender.is_busy, sender.active_at) = (is_busy, Some(now)));
         if is_stamped {
             self.backlog.note_link(is_busy, now);
         }
@@ -104,6 +114,47 @@ impl Table {
 
     pub(super) fn backlog_mut(&mut self) -> &mut Backlog {
         &mut self.backlog
+    }
+}
+
+/// Removals.
+impl Table {
+    pub(super) fn note_removal(&mut self, source: u64, bulk: &Arc<Bulk>, now: Instant) {
+        self.removals.insert((source, bulk.position), now);
+        self.senders.entry(source).and_modify(|sender| sender.removals.push(bulk));
+    }
+
+    pub(super) fn removals_mut(&mut self) -> &mut Latest {
+        &mut self.removals
+    }
+
+    /// `None` if the table is too full for an unknown sender.
+    pub(super) fn standing(&mut self, source: u64, now: Instant) -> Option<Standing> {
+        let Entry { has_linked, is_busy, passed, active_at, removals, .. } = self.named(source, now)?;
+        let quiet = active_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
+        let quiet = if *is_busy { Duration::ZERO } else { quiet };
+        Some(Standing { has_linked: *has_linked, passed: *passed, reached: removals.reached(*passed), quiet })
+    }
+
+    pub(super) fn unapplied(&self, source: u64) -> Vec<Arc<Bulk>> {
+        self.senders.get(&source).map(|sender| sender.removals.unapplied()).unwrap_or_default()
+    }
+
+    pub(super) fn settle(&mut self, (source, position): Cause, now: Instant) {
+        if let Some(sender) = self.named(source, now) {
+            sender.removals.settle(position);
+            sender.advanced.notify_waiters();
+        }
+    }
+
+    /// The entry of a sender that a stamp names.
+    fn named(&mut self, source: u64, now: Instant) -> Option<&mut Entry> {
+        if self.senders.len() >= SENDERS_MAX && !self.senders.contains_key(&source) {
+            return None;
+        }
+        let sender = self.senders.entry(source).or_default();
+        sender.used_at = Some(now);
+        Some(sender)
     }
 }
 

@@ -5,7 +5,7 @@
 //! - `bytes` is the encoded length of the buffered packets. `memory` adds the per-packet overhead, so that tiny
 //!   messages also count against the limit.
 
-use std::{collections::VecDeque, time::Instant};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use bytestring::ByteString;

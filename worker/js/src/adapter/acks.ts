@@ -1,17 +1,17 @@
 // Collects the nodes' counts and the clients' acks for one broadcast.
 //
-// If a node is gone or stays silent, the acks of this worker's clients there time out, and the others are left out.
+// If a node is gone, or stays silent until its clients have left, the acks of this worker's clients there time out, and
+// the others are left out.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { PATIENCE_TICKS } from "../link/absences.js";
 import { type Link, nextRequest } from "../link/link.js";
 import { TICK_MS, tickCount } from "../link/ticks.js";
 import type { Codec } from "../parser.js";
-import { clearTimeout, performance, setTimeout } from "../timers.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 import type { ResponseFrame } from "../wire/inbound.js";
 import { milliseconds } from "../wire/outbound.js";
 import type { Packet } from "../wire/packet.js";
-import { type Omissions, PATIENCE_MS } from "./omissions.js";
+import type { Omissions } from "./omissions.js";
 
 export interface AckListener {
   /** Called once, when all nodes have counted their recipients. */
@@ -32,8 +32,6 @@ export class Acks {
   readonly #services: Services;
   readonly #listener: AckListener;
   readonly #timer: NodeJS.Timeout;
-  /** The end of any wait for a silent node. At the timeout itself, socket.io would already have failed the call. */
-  readonly #latest: number;
   readonly #links: Link[] = [];
   /** The links without a count, each with the function that cancels the wait for its silence. */
   readonly #uncounted = new Map<Link, () => void>();
@@ -45,7 +43,6 @@ export class Acks {
     this.#services = services;
     this.#listener = listener;
     this.#timer = setTimeout(() => this.#finish(), milliseconds(timeout)).unref();
-    this.#latest = timeout < PATIENCE_MS ? Infinity : performance.now() + timeout - TICK_MS;
   }
 
   /** Waits for the responses of a link's node. A link that has ended stands for its successor. */
@@ -63,7 +60,7 @@ export class Acks {
   }
 
   #awaitSign(link: Link): void {
-    const left = Math.min((link.lastSign + PATIENCE_TICKS - tickCount()) * TICK_MS, this.#latest - performance.now());
+    const left = (link.lastSign + this.#services.omissions.patience - tickCount()) * TICK_MS;
     if (left <= 0) return this.#omit(link);
     const timer = setTimeout(() => (link.isOpen ? this.#watch(link) : this.#awaitSign(link)), left).unref();
     this.#uncounted.get(link)?.();

@@ -299,6 +299,7 @@ export class StarlingAdapter extends Adapter {
     const connection = admittedConnection(socket);
     if (connection && !sessions.mayEndAnyTime(socket)) {
       connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesFor(socket, rooms)));
+      if (change === "leave") connection.link.shareRemoval?.(this.nsp.name, id);
       sessions.held.countChange(socket);
       sessions.saver.saveAfterHandlers(socket);
     } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
@@ -315,9 +316,10 @@ export class StarlingAdapter extends Adapter {
     return connection && new LazyPromise(() => connection.link.syncConnection(connection.conn));
   }
 
-  async #request(call: string, query: Query, timeout = this.requestsTimeout): Promise<unknown[]> {
+  async #request(call: string, query: Query, timeout?: number): Promise<unknown[]> {
     this.#services.migration.noteRequest(call);
-    const { results, error } = await this.#services.peers.request("fetchSockets", query, timeout);
+    const [ms, isExplicit] = [timeout ?? this.requestsTimeout, timeout !== undefined];
+    const { results, error } = await this.#services.peers.request("fetchSockets", query, ms, isExplicit);
     if (error) throw error;
     return results;
   }

@@ -9,7 +9,7 @@ import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
 import { Arrivals } from "./arrivals.js";
 import { Bypasses } from "./bypasses.js";
 import { keepAdapter } from "./kept.js";
-import { type AdapterOptions, type AdapterSetting, type AdapterUse, modeOf } from "./mode.js";
+import { type AdapterOptions, type AdapterUse, modeOf } from "./mode.js";
 import { closeReplaced, retire } from "./retired.js";
 import { RoomReads } from "./room_reads.js";
 
@@ -23,7 +23,7 @@ export class Adapters {
   readonly #io: Server;
   readonly #services: Services;
   readonly #namespaces: Map<string, Namespace>;
-  readonly #setting: AdapterSetting | undefined;
+  readonly #options: AdapterOptions;
   readonly #bypasses: Bypasses;
   /** socket.io's own `io.adapter`. */
   readonly #stock: (factory?: Factory) => unknown;
@@ -32,18 +32,17 @@ export class Adapters {
   #use: AdapterUse;
 
   constructor(io: Server, services: Services, options: WorkerOptions & AdapterOptions) {
-    const { adapter: setting } = options;
     this.#io = io;
     this.#services = services;
     this.#namespaces = namespacesOf(io);
-    this.#setting = setting;
+    this.#options = options;
     this.#bypasses = new Bypasses(services.peers);
     this.#stock = io.adapter.bind(io) as (factory?: Factory) => unknown;
     const name = nameOf(io.sockets.adapter);
-    this.#use = { mode: modeOf(setting, name !== null), name };
+    this.#use = { mode: modeOf(options, name ? io.sockets.adapter : undefined), name };
     if (this.#use.mode === "replace") this.#replace();
     else for (const namespace of this.#namespaces.values()) this.#keep(namespace);
-    if (name && !setting) {
+    if (name && !options.adapter) {
       const message = `Starling replaces the adapter ${name}: remove it from the application`;
       services.report(new StarlingError("adapter_replaced", message));
     }
@@ -102,15 +101,14 @@ export class Adapters {
 
   /** An unmodified application may set its adapter at any time, such as when it has connected to Redis. */
   #set(factory: Factory): Server {
-    if (!this.#setting) throw new StarlingError("unsupported", TOO_LATE);
+    if (!this.#options.adapter) throw new StarlingError("unsupported", TOO_LATE);
     if (factory === this.#stock()) return this.#io;
-    const mode = modeOf(this.#setting, true);
-    if (mode === "replace") {
-      this.#use = { mode, name: nameInFactory(factory) };
+    if (this.#options.adapter === "replace") {
+      this.#use = { mode: "replace", name: nameInFactory(factory) };
     } else {
       const previous = this.#current();
       this.#stock(factory);
-      this.#use = { mode, name: nameOf(this.#io.sockets.adapter) };
+      this.#use = { mode: modeOf(this.#options, this.#io.sockets.adapter), name: nameOf(this.#io.sockets.adapter) };
       for (const { namespace, adapter } of previous) {
         for (const [id, rooms] of adapter.sids) void namespace.adapter.addAll(id, rooms);
         if (!(adapter instanceof StarlingAdapter)) retire(adapter, namespace.adapter);

@@ -1,12 +1,17 @@
 // What a worker does with the application's adapter.
 
+import { prototypesOf } from "../hosts/socket_io.js";
+
+/** The classes of `@socket.io/cluster-adapter`, to whose names a bundler may add something. */
+const CLUSTER_ADAPTER = /^_?(Node)?ClusterAdapter\d*$/;
+
 /**
  * - `keep`: the application's operations go through its adapter.
  * - `listen`: they go through the nodes, and what its adapter receives is still delivered.
  * - `replace`: its adapter is not used.
  */
 export type AdapterMode = "keep" | "listen" | "replace";
-/** `auto` is `keep` if the application has an adapter, and otherwise `replace`. */
+/** `auto` is `replace` without an adapter, `listen` if the cluster adapter would miss some peers, and otherwise `keep`. */
 export type AdapterSetting = AdapterMode | "auto";
 
 export interface AdapterUse {
@@ -18,9 +23,23 @@ export interface AdapterUse {
 export interface AdapterOptions {
   /** Only a supervisor sets it. Without it, the worker replaces an adapter and warns. */
   adapter?: AdapterSetting | undefined;
+  /** Whether the application also runs in processes that have another parent. */
+  hasPeers?: boolean;
 }
 
-export function modeOf(setting: AdapterSetting = "replace", hasAdapter: boolean): AdapterMode {
-  if (!hasAdapter && setting !== "keep") return "replace";
-  return setting === "auto" ? "keep" : setting;
+/** `adapter` is the application's, if it has one. */
+export function modeOf({ adapter: setting = "replace", hasPeers }: AdapterOptions, adapter?: object): AdapterMode {
+  if (!adapter) return setting === "keep" ? setting : "replace";
+  if (setting !== "auto") return setting;
+  return hasPeers && isClusterAdapter(Object.getPrototypeOf(adapter) as object) ? "listen" : "keep";
+}
+
+/** Whether this is the cluster adapter or a subclass, and so reaches only the children of one primary. */
+export function extendsClusterAdapter(adapter: object): boolean {
+  return prototypesOf(adapter).some(isClusterAdapter);
+}
+
+/** The base class of several adapters for databases has the same name. */
+function isClusterAdapter({ constructor }: object): boolean {
+  return CLUSTER_ADAPTER.test(constructor.name) && String(constructor).includes("process.send(");
 }

@@ -1,12 +1,10 @@
 // Counts and reports the queries that resolve without a part of the cluster.
 
 import { type Report, StarlingError } from "../errors.js";
-import { PATIENCE_TICKS } from "../link/absences.js";
 import type { Cluster } from "../link/cluster.js";
 import { TICK_MS, tickCount } from "../link/ticks.js";
 
-/** A query with a shorter timeout fails at its end, as on a stock server. Any other goes on without what is absent. */
-export const PATIENCE_MS = PATIENCE_TICKS * TICK_MS;
+const REPORT_TICKS = 20;
 
 export class Omissions {
   readonly #cluster: Cluster;
@@ -18,11 +16,16 @@ export class Omissions {
     this.#report = report;
   }
 
+  /** For how many ticks after its last sign of life a machine is waited for. */
+  get patience(): number {
+    return this.#cluster.absences.patience;
+  }
+
   note(call: string, omitted: string): void {
     this.#cluster.preferred[0]?.timings?.noteIncompleteQuery();
-    if (tickCount() - this.#reportedAt < PATIENCE_TICKS) return;
+    if (tickCount() - this.#reportedAt < REPORT_TICKS) return;
     this.#reportedAt = tickCount();
-    const message = `the result of ${call} omits ${omitted}, after ${PATIENCE_MS} ms without a sign of life`;
+    const message = `the result of ${call} omits ${omitted}, after ${this.patience * TICK_MS} ms without a sign of life`;
     this.#report(new StarlingError("node_unreachable", message));
   }
 }

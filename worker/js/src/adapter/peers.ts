@@ -5,7 +5,6 @@
 // until it has read them from every link.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { PATIENCE_TICKS } from "../link/absences.js";
 import type { Cluster } from "../link/cluster.js";
 import { rethrow } from "../link/link.js";
 import { Relay } from "../link/relay.js";
@@ -15,7 +14,7 @@ import { clearTimeout, setTimeout } from "../timers.js";
 import { frames, milliseconds } from "../wire/outbound.js";
 import { argumentsOf, encodeValue, type Packet } from "../wire/packet.js";
 import { Reader } from "../wire/reader.js";
-import { Omissions, PATIENCE_MS } from "./omissions.js";
+import { Omissions } from "./omissions.js";
 
 /** `results` is empty if the worker has nothing to contribute, as for a namespace that it never created. */
 export type Respond = (results: unknown[]) => void;
@@ -38,6 +37,8 @@ interface Pending {
   /** The absent workers that are no longer waited for. */
   omitted: string[];
   results: unknown[];
+  /** Present if the timeout begins again while a peer is absent. */
+  readonly postponed: NodeJS.Timeout | undefined;
   finish(error?: string): void;
 }
 
@@ -50,8 +51,8 @@ export class Peers {
   readonly #relay: Relay;
   readonly #routes: Routes;
   readonly #omissions: Omissions;
-  /** The absent peers, each with the number of ticks since its last sign of life. */
-  #absent = new Map<string, number>();
+  #absent = new Set<string>();
+  #expired = new Set<string>();
   /** Present while any peer is absent. */
   #stopTicks: (() => void) | undefined;
   #lastRequest = 0;
@@ -101,8 +102,11 @@ export class Peers {
     if (receivers.length > 0) this.#enqueue(receivers, encodeValue({ type, body }));
   }
 
-  /** Collects the results of all peers. One that leaves is not waited for, and an absent one only for a while. */
-  request(type: string, body: unknown, timeout: number): Promise<Outcome> {
+  /**
+   * Collects the results of all peers. One that leaves is not waited for, and an absent one until its clients have left.
+   * Only a timeout that `isExplicit` ends that wait, because a caller that has never had an adapter expects no failure.
+   */
+  request(type: string, body: unknown, timeout: number, isExplicit = false): Promise<Outcome> {
     const [request, receivers] = [++this.#lastRequest, this.#receivers()];
     if (receivers.length === 0) return Promise.resolve({ results: [] });
     this.#enqueue(receivers, encodeValue({ type, body, request }));
@@ -115,11 +119,11 @@ export class Peers {
         if (!error && omitted.length > 0) this.#omissions.note(type, `worker ${omitted.join(", ")}`);
       };
       const timer = setTimeout(() => {
-        if (timeout >= PATIENCE_MS) this.#release(pending, 0);
         const late = [...pending.waiting].join(", ");
         if (late) finish(`timeout reached: no response to ${type} from worker ${late}`);
       }, milliseconds(timeout));
-      const pending: Pending = { waiting: new Set(receivers), omitted: [], results: [], finish };
+      const postponed = isExplicit ? undefined : timer;
+      const pending: Pending = { waiting: new Set(receivers), omitted: [], results: [], postponed, finish };
       this.#pending.set(request, pending);
       this.#release(pending);
     });
@@ -156,21 +160,23 @@ export class Peers {
   }
 
   #receivers(): string[] {
-    return [...new Set([...this.ids, ...this.#absent.keys()])];
+    return [...new Set([...this.ids, ...this.#absent])];
   }
 
-  /** Stops waiting for the peers that are gone, and for those that have been absent for `patience` ticks. */
-  #release(pending: Pending, patience = PATIENCE_TICKS): void {
+  /** Stops waiting for the peers that are gone. */
+  #release(pending: Pending): void {
     for (const worker of pending.waiting) {
-      const age = this.#absent.get(worker);
-      if (age === undefined ? this.#routes.reaches(worker) : age < patience) continue;
-      if (age !== undefined) pending.omitted.push(worker);
-      collect(pending, worker, []);
+      if (this.#absent.has(worker)) {
+        pending.postponed?.refresh();
+      } else if (!this.#routes.reaches(worker)) {
+        if (this.#expired.has(worker)) pending.omitted.push(worker);
+        collect(pending, worker, []);
+      }
     }
   }
 
   #findAbsent(): void {
-    this.#absent = this.#cluster.absences.workers;
+    ({ absent: this.#absent, expired: this.#expired } = this.#cluster.absences.workers);
     this.#absent.delete(this.ownId);
     if (this.#absent.size > 0) {
       this.#stopTicks ??= onTick(() => this.refresh());

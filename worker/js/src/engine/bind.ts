@@ -19,11 +19,12 @@ type BindOptions = WorkerOptions & { report: Report };
 
 const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
 
-/** Warns about a check of the application that no handshake can pass through, or with `requireGuards` throws. */
-export function checkGuards(io: Server, stock: unknown, { requireGuards, report }: BindOptions): void {
+/** Throws for a check of the application that no handshake can pass through. */
+export function checkGuards(io: Server, stock: unknown, { requireGuards = true, report }: BindOptions): void {
   const guard = io.httpServer ? skippedGuard(io.httpServer) : stock && "the HTTP server in front of io.bind(engine)";
   if (!guard) return;
-  const error = new StarlingError("guard_skipped", `${guard} cannot check the clients of a node: check them in io.use`);
+  const remedy = "check them in io.use, and set requireGuards to false";
+  const error = new StarlingError("guard_skipped", `${guard} cannot check the clients of a node: ${remedy}`);
   if (requireGuards) throw error;
   report(error);
 }
@@ -38,7 +39,7 @@ export function checkEngine(engine: unknown): void {
 
 /** Calls `reconfigured` when a later `io.attach` has brought new options. */
 export function bindEngine(io: Server, engine: Engine, options: BindOptions, reconfigured: () => void): void {
-  const { hosting, isSupervised = false, requireGuards = isSupervised, report } = options;
+  const { hosting, isSupervised = false, requireGuards = true, report } = options;
   const server = () => hosting?.server ?? io.httpServer;
   const replayer = new Replayer(engine, { server, isStrict: requireGuards, isSupervised, report });
   engine.guard({

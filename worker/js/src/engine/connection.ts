@@ -300,7 +300,9 @@ export class Connection extends CompactEmitter {
       const entry = this.entry(packets.namespaceOf(packet.text));
       if (entry?.isVerification) return this.concludeVerification(entry, "");
       if (entry) this.exit(entry.namespace);
-      this.link.noteChange();
+      this.link.sendChange(frames.write(this.conn, flags, packet));
+      if (entry?.admitted) this.link.shareRemoval?.(entry.namespace, entry.id);
+      return;
     }
     if (this.link.sendEmit && flags === 0 && (type === PacketType.EVENT || type === PacketType.BINARY_EVENT)) {
       const entry = this.entry(packets.namespaceOf(packet.text));

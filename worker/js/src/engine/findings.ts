@@ -24,14 +24,21 @@ const IGNORED = new Set([...Reflect.ownKeys(new IncomingMessage(undefined as unk
 class Incomparable extends Error {}
 
 /** `once` is set if one of the guards runs only once for a session on a stock server. */
-export function findingsOf(request: EngineRequest, once: boolean): Findings {
+export function findingsOf(request: EngineRequest, once: boolean): Findings & { session: boolean } {
   const digest = createHash("sha256");
   try {
     digest.update(JSON.stringify(new Outline().ofRequest(request)));
   } catch {
     digest.update(takeRandom(16));
   }
-  return { digest: digest.digest("base64url"), guarded: true, once };
+  const session = Boolean(knownSessionId(request)) && dataOf(request, "session") instanceof Object;
+  return { digest: digest.digest("base64url"), guarded: true, once, session };
+}
+
+/** The id of a session that the client has named. Each process draws its own for a visitor without a session. */
+function knownSessionId(request: EngineRequest): string | false | undefined {
+  const id = dataOf(request, "sessionID");
+  return typeof id === "string" && request.headers.cookie?.includes(id) && id;
 }
 
 function dataOf(object: object | undefined, key: PropertyKey): unknown {
@@ -44,10 +51,7 @@ class Outline {
 
   ofRequest(request: EngineRequest): unknown {
     const added = Reflect.ownKeys(request).filter((key) => !IGNORED.has(key));
-    // Each process draws its own id for a visitor without a session.
-    const sessionId = dataOf(request, "sessionID");
-    const isKnown = typeof sessionId === "string" && request.headers.cookie?.includes(sessionId);
-    const own = [request.url, request.headers, isKnown && sessionId, dataOf(request.res, "locals")];
+    const own = [request.url, request.headers, knownSessionId(request), dataOf(request.res, "locals")];
     return [own.map((value) => this.#of(value, 1)), this.#ofProperties(request, added, 0)];
   }
 

@@ -1,7 +1,7 @@
 // Passes a handshake through the application's HTTP server, on a connection in memory that has the client's address.
 //
 // Invariant: the client is accepted only if the request has reached the engine, and the engine's acceptance has come
-// back out. The one exception is a redirect outside `starling start`, which gets a warning.
+// back out. The one exception is a redirect with `requireGuards: false`.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Server } from "node:net";
@@ -20,9 +20,7 @@ import { endsOf } from "./request.js";
 /** The node then forwards the request as a page. */
 const FOR_ANOTHER_SERVER: Verdict = { accepted: false, status: 421, headers: [], body: "" };
 const SWITCHING = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
-const REDIRECTED =
-  "the HTTP server redirects handshakes, so its later checks do not apply to them. Pass the client's scheme to it " +
-  "(server.trusted_proxies), or set requireGuards to refuse such clients";
+const REDIRECTED = "the HTTP server redirects a handshake. If that leads to https, set server.trusted_proxies on the nodes";
 
 export interface ReplayParts {
   /** The HTTP server to which Socket.IO is attached. */
@@ -113,8 +111,10 @@ export class Replayer {
   #intercepted(connection: Connection, handshake: Handshake, reply: Reply | undefined): Verdict | Promise<Verdict> {
     if (!reply) return CLOSED;
     if (handshake.other_path && reply.status < 300) return FOR_ANOTHER_SERVER;
-    if (reply.status < 300 || reply.status >= 400 || this.#parts.isStrict) return { accepted: false, ...reply };
-    this.#parts.report(new StarlingError("guard_skipped", REDIRECTED));
+    const { isStrict, isSupervised, report } = this.#parts;
+    const isRedirect = reply.status >= 300 && reply.status < 400;
+    if (isRedirect && !isSupervised) report(new StarlingError("guard_skipped", REDIRECTED));
+    if (!isRedirect || isStrict) return { accepted: false, ...reply };
     return decide(rulesFor(this.#engine, connection), connection.request);
   }
 }

@@ -346,7 +346,7 @@ export function isBuiltIn(adapter: object): boolean {
 }
 
 /** The most basic one comes first. */
-function prototypesOf(value: object): object[] {
+export function prototypesOf(value: object): object[] {
   const parent = Object.getPrototypeOf(value) as object | null;
   return parent ? [...prototypesOf(parent), parent] : [];
 }

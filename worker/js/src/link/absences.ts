@@ -2,13 +2,11 @@
 //
 // Invariant: a worker that has announced its exit, or that its own node no longer lists, is not absent.
 
-import type { Member } from "../wire/inbound.js";
-import { tickCount } from "./ticks.js";
+import type { Member, NodeSettings } from "../wire/inbound.js";
+import { TICK_MS, tickCount } from "./ticks.js";
 
-/** A query waits for an absent worker or a silent node until this long after the last sign of life: 5 s. */
-export const PATIENCE_TICKS = 20;
-/** After this long an absent worker counts as gone: 10 s. */
-export const ABSENT_TICKS_MAX = 40;
+/** `pingInterval` plus `pingTimeout` of a stock server. */
+const DEFAULT_PATIENCE_MS = 45_000;
 
 /** The part of a link that is needed here. */
 export interface Witness {
@@ -31,19 +29,30 @@ interface Listing {
 export class Absences {
   readonly #listings = new Map<Node, Listing>();
   readonly #departed = new Set<string>();
+  #patienceMs = DEFAULT_PATIENCE_MS;
 
-  /** The absent workers, each with the number of ticks since its last sign of life. */
-  get workers(): Map<string, number> {
-    const [absent, reached] = [new Map<string, number>(), new Set<string>()];
+  /** The ticks without a sign of life after which a machine counts as gone, because its clients have left it. */
+  get patience(): number {
+    return Math.ceil(this.#patienceMs / TICK_MS);
+  }
+
+  /** The absent workers, and those that count as gone only because they have been absent for too long. */
+  get workers(): { absent: Set<string>; expired: Set<string> } {
+    const [absent, expired, reached] = [new Set<string>(), new Set<string>(), new Set<string>()];
     for (const { link, workers, lastSign } of this.#listings.values()) {
       const age = tickCount() - (lastSign ?? link.lastSign);
       for (const worker of workers) {
         if (link.responsive && lastSign === undefined) reached.add(worker);
-        else if (age < (absent.get(worker) ?? ABSENT_TICKS_MAX)) absent.set(worker, age);
+        else (age < this.patience ? absent : expired).add(worker);
       }
     }
-    for (const worker of [...reached, ...this.#departed]) absent.delete(worker);
-    return absent;
+    for (const worker of [...reached, ...this.#departed]) for (const set of [absent, expired]) set.delete(worker);
+    return { absent, expired };
+  }
+
+  /** Takes the settings of a node. */
+  configure({ ping_interval_ms, ping_timeout_ms }: NodeSettings): void {
+    this.#patienceMs = ping_interval_ms + ping_timeout_ms;
   }
 
   /** Takes a node's current lists. */
@@ -69,7 +78,7 @@ export class Absences {
 
   #prune(): void {
     for (const [node, { lastSign = Infinity }] of this.#listings) {
-      if (tickCount() - lastSign >= ABSENT_TICKS_MAX) this.#listings.delete(node);
+      if (tickCount() - lastSign > this.patience) this.#listings.delete(node);
     }
     const listings = [...this.#listings.values()];
     for (const worker of this.#departed) {

@@ -6,6 +6,7 @@ import type { Member } from "../wire/inbound.js";
 import { markResent, type Resumption } from "../wire/outbound.js";
 import { Losses } from "./losses.js";
 import type { Mark } from "./positions.js";
+import { Removals } from "./removals.js";
 
 const BYTES_MAX = 32 * 1024 * 1024;
 const SEGMENT_BYTES = 64 * 1024;
@@ -27,6 +28,7 @@ interface Receiver {
 }
 
 export class Backlog {
+  readonly removals = new Removals();
   readonly #positions: { readonly mark: Mark };
   readonly #capacity: number;
   #bytesMax: number;
@@ -67,8 +69,10 @@ export class Backlog {
   /** Takes the result of `frames.at` for the newest position. Operations before the first link concern no client. */
   keep(numbered: Buffer): void {
     if (this.#receivers.size === 0) return;
+    const stamp = this.removals.takeUnkept();
+    if (stamp) this.#recent.push(stamp);
     this.#recent.push(numbered);
-    this.#recentBytes += numbered.length;
+    this.#recentBytes += (stamp?.length ?? 0) + numbered.length;
     if (this.#recentBytes >= SEGMENT_BYTES) this.#seal();
   }
 
@@ -85,10 +89,12 @@ export class Backlog {
     const { shared, visible } = this.#dropped;
     const lost = visible > confirmed.last ? visible : 0;
     const missed = lost > 0 ? this.#losses.since(confirmed.last) : undefined;
+    const stamp = this.removals.linked();
+    const kept = this.#segments.filter(({ end }) => end.last > confirmed.last).map(({ frames }) => markResent(frames));
     return {
       resumption: { after: Math.max(confirmed.shared, shared), lost, ...(missed && { notices: missed.notices }) },
       notices: missed?.run,
-      resent: this.#segments.filter(({ end }) => end.last > confirmed.last).map(({ frames }) => markResent(frames)),
+      resent: stamp && this.#dropped.last > confirmed.last ? [stamp, ...kept] : kept,
     };
   }
 

@@ -15,7 +15,7 @@ import type {
   NodeSettings,
   StatusFrame,
 } from "../wire/inbound.js";
-import { frames, type Hello } from "../wire/outbound.js";
+import { frames, type Hello, LOCAL } from "../wire/outbound.js";
 import { Absences } from "./absences.js";
 import { Backlog } from "./backlog.js";
 import { Connector, type ConnectorOptions } from "./connector.js";
@@ -107,7 +107,7 @@ export class Cluster {
     this.#returns = new Returns(this.#connector, this.backlog);
     this.#discovery = new Discovery(options.seeds, this.#stopped.signal, {
       views: this.#views,
-      isInterrupted: (node) => this.interruptions.has(node),
+      isInterrupted: (node) => this.interruptions.isRecent(node),
       link: (origin, node, round) => this.#link(origin, node, round),
       warn: (warning) => this.#warn(warning),
     });
@@ -179,7 +179,14 @@ export class Cluster {
 
   /** Sends one copy of whole frames for as many links as possible. The caller sends them on those that are returned. */
   share(run: Buffer, volatile = false, except?: Link): readonly Link[] {
+    this.stamp();
     return this.#fanout.share(run, volatile, except);
+  }
+
+  /** Makes each node apply the later frames after the removals that this worker can know. */
+  stamp(): void {
+    const stamp = this.backlog.removals.takeUnsent();
+    if (stamp) for (const link of this.#fanout.share(stamp, false, undefined)) link.send(stamp);
   }
 
   /** With `rooms`, a node that has no members in them gets the frame a little later. */
@@ -205,6 +212,7 @@ export class Cluster {
     return position;
   }
 
+  /** As `sendNumbered`, for an operation that no connected client of another worker can miss. */
   sendPark(frame: Buffer): void {
     const numbered = frames.at(this.positions.nextShared({ visible: false }), frame);
     this.backlog.keep(numbered);
@@ -313,7 +321,7 @@ export class Cluster {
 
   #tick(): void {
     if (tickCount() % TIMINGS_TICKS === 0) for (const link of this.links) link.timings?.report();
-    this.interruptions.tick();
+    this.interruptions.tick(this.absences.patience);
     this.backlog.tick();
     for (const [link, { node, ready }] of this.home ? this.#views : []) {
       if (ready && !link.isCarried && link !== this.home) this.#returns.tick(link, node);
@@ -372,6 +380,8 @@ export class Cluster {
   #apply(link: Link, view: View, frame: NodeFrame): void {
     if (frame.kind === "relayed") {
       this.#handler.relayed(frame.sender, frame.bytes);
+    } else if (frame.kind === "removals") {
+      this.backlog.removals.note(frame.removals);
     } else if (frame.kind === "evict") {
       this.#handler.evict(link, frame);
     } else if (frame.kind === "vacate" || frame.kind === "locate" || frame.kind === "grant") {
@@ -382,6 +392,8 @@ export class Cluster {
       this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {
       link.name = frame.body.name;
+      this.absences.configure(frame.body.settings);
+      link.ordersRemovals = Boolean(frame.body.settings.removals);
       link.takesSeen = Boolean(frame.body.settings.seen);
       link.hasTypes = Boolean(frame.body.settings.types);
       if (frame.body.settings.carries && !link.isCarried && !this.home) link.startCarrying();
@@ -416,6 +428,8 @@ export class Cluster {
     this.#setMembers(view, view.ahead ?? nodes);
     this.absences.listed(view.node, link, workers, own);
     link.draining = draining;
+    const isRemote = link.ordersRemovals && nodes.length > 1 && !own.includes(this.#handler.hello().id);
+    link.shareRemoval = isRemote ? this.#shareRemoval : undefined;
     this.#guarded ||= guarded;
     this.#lastWorkers = [...this.workers];
     view.settle?.();
@@ -423,6 +437,10 @@ export class Cluster {
     this.#handler.workersChanged();
     this.#discovery.discover();
   }
+
+  /** A leave of no rooms changes nothing, but the nodes announce it, and later events wait for it. */
+  readonly #shareRemoval = (namespace: string, id: string): void =>
+    this.sendPark(frames.bulkLeave({ namespace, rooms: [id], except: [] }, LOCAL, []));
 
   readonly #closed = (link: Link, reason: StarlingError): void => {
     const { node, members, settle } = this.#views.get(link)!;

@@ -1,6 +1,6 @@
 // Chooses the transport of each new link: a carried one if the home node can open it, and otherwise a socket.
 //
-// Invariant: only a stalled link gives way to a socket, because a new link closes the clients of the old one.
+// Invariant: only a stalled link without clients gives way to a socket, because a new link closes those of the old one.
 
 import { messageOf } from "../errors.js";
 import { sleep } from "../timers.js";
@@ -74,7 +74,8 @@ export class Connector {
 
   /** Ends a silent carried link as soon as its node responds over TCP. The next `connect` returns that socket. */
   async replaceIfStalled(link: Link, origin: string, node: Node): Promise<void> {
-    const isSilent = () => link.isCarried && link.isOpen && !link.responsive && !this.#stopped.aborted;
+    const mayGiveWay = () => link.isCarried && link.isOpen && !link.hasHadClients;
+    const isSilent = () => mayGiveWay() && !link.responsive && !this.#stopped.aborted;
     const isStalled = () => isSilent() && Boolean(this.#home()?.responsive);
     if (!isStalled() || this.#stalled.has(link)) return;
     this.#stalled.add(link);

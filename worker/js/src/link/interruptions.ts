@@ -1,10 +1,11 @@
-// The carried or replaced links that have ended while their nodes may be running. A new link usually follows within a
-// second.
+// The links that have ended while their nodes may be running. A new link usually follows within a second.
 
 import type { Member } from "../wire/inbound.js";
-import { ABSENT_TICKS_MAX } from "./absences.js";
 import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
+
+/** A node that no other lists any more is dialled for this long: 10 s. */
+const DIALLED_TICKS = 40;
 
 type Node = Member["node"];
 
@@ -15,12 +16,14 @@ export class Interruptions {
     return [...this.#byNode.values()].map(({ link }) => link);
   }
 
-  has(node: Node): boolean {
-    return this.#byNode.has(node);
+  /** Whether a carried or replaced link has just ended, so that its node may still respond over TCP. */
+  isRecent(node: Node): boolean {
+    const link = this.#byNode.get(node)?.link;
+    return link !== undefined && (link.isCarried || link.wasReplaced) && tickCount() - link.lastSign < DIALLED_TICKS;
   }
 
   unlinked(node: Node, link: Link): void {
-    if (!(link.isCarried || link.wasReplaced) || !link.mayBeRunning) return;
+    if (!link.mayBeRunning) return;
     link.successor = new Promise((replace) => this.#byNode.set(node, { link, replace }));
   }
 
@@ -29,9 +32,9 @@ export class Interruptions {
     this.#byNode.delete(node);
   }
 
-  tick(): void {
+  tick(patience: number): void {
     for (const [node, { link }] of this.#byNode) {
-      if (tickCount() - link.lastSign >= ABSENT_TICKS_MAX) this.#byNode.delete(node);
+      if (tickCount() - link.lastSign >= patience) this.#byNode.delete(node);
     }
   }
 }

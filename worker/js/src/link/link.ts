@@ -68,6 +68,10 @@ export class Link {
   /** Whether the node takes SEEN, and the types of rooms. One of 0.7.0 does not. */
   takesSeen = false;
   hasTypes = false;
+  /** Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not. */
+  ordersRemovals = false;
+  /** Present if another sender's event could overtake a leave or a disconnect on this link. It must follow each. */
+  shareRemoval: ((namespace: string, id: string) => void) | undefined;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
   sendEmit: ((frame: Buffer) => void) | undefined;
   /** Present if the link has ended and another to the same node is expected. It may never resolve. */
@@ -167,6 +171,10 @@ export class Link {
   /** Whether this worker has ended the link for a carried one. */
   get wasReplaced(): boolean {
     return this.#wasReplaced;
+  }
+
+  get hasHadClients(): boolean {
+    return this.#hasHadClients;
   }
 
   /** Whether the link is open, has never had a client, and has no request or frame in progress. */

@@ -2,7 +2,7 @@
 //
 // Invariant: every dropped operation after the position `after` shows here, if another worker's client could miss it.
 
-import { FOR_REPLAY, frames, LOCAL, markResent, type Notices } from "../wire/outbound.js";
+import { AFTER, FOR_REPLAY, frames, LOCAL, markResent, type Notices } from "../wire/outbound.js";
 import { type Reader, Splitter } from "../wire/reader.js";
 
 const KIND = { broadcast: 73, broadcastAck: 74, publish: 78 };
@@ -27,12 +27,12 @@ export class Losses {
     this.#bytesMax = bytesMax;
   }
 
-  /** Takes a run of results of `frames.at`. */
+  /** Takes a run of results of `frames.at`, with stamps between them. */
   add(run: Buffer): void {
     const splitter = new Splitter();
     splitter.push(run);
     for (let numbering; (numbering = splitter.next()); ) {
-      numbering.u8();
+      if (numbering.u8() === AFTER) continue;
       const position = numbering.u64();
       const target = targetOf(splitter.next()!);
       if (!target) continue;

@@ -6,7 +6,6 @@
 
 import { frames } from "../wire/outbound.js";
 import { type Packet, withId } from "../wire/packet.js";
-import { ABSENT_TICKS_MAX } from "./absences.js";
 import type { Cluster } from "./cluster.js";
 import type { Link } from "./link.js";
 import { onTick, tickCount } from "./ticks.js";
@@ -56,7 +55,7 @@ export class Routes {
   }
 
   /** Updates the routes. */
-  refresh(absent: ReadonlyMap<string, unknown>): void {
+  refresh(absent: ReadonlySet<string>): void {
     const { workers, preferred } = this.#cluster;
     for (const worker of workers) {
       if (worker === this.#id || this.#routes.has(worker)) continue;
@@ -82,6 +81,7 @@ export class Routes {
     const frame = frames.relay(worker, withId(message, route.serial + 1));
     route.serial++;
     this.#sent++;
+    this.#cluster.stamp();
     for (const link of route.links) link.send(frame);
     this.#keep(route, frame);
   }
@@ -113,7 +113,7 @@ export class Routes {
   #expire(bytesMax: number): void {
     let count = 0;
     for (let oldest; (oldest = this.#kept[count]); count++) {
-      if (this.#keptBytes <= bytesMax && tickCount() - oldest.tick < ABSENT_TICKS_MAX) break;
+      if (this.#keptBytes <= bytesMax && tickCount() - oldest.tick < this.#cluster.absences.patience) break;
       this.#keptBytes -= oldest.frame.length + OVERHEAD_BYTES;
     }
     this.#kept.splice(0, count);

@@ -19,11 +19,14 @@ export interface Description {
   settings: Settings;
   server: string;
   adapter: AdapterUse;
+  expects_adapter: boolean;
 }
 
 export interface ControlHandler {
   /** Whether the application was written for one process, and uses nothing of Starling. */
   readonly isPlain: boolean;
+  /** Whether `isolate` limits its broadcasts to its own clients. */
+  readonly isolates: boolean;
   isolate(isOn: boolean): void;
   expectClosures(isOn: boolean): void;
   /** Resolves to true when the process is ready for its signal, or to false if it must be drained first. */
@@ -96,7 +99,8 @@ export class Control {
 
   /** Resolves when the node has adopted the settings. */
   announce(description: Description): Promise<void> {
-    const announcement = { ...this.#identity, revision: REVISION, plain: this.#handler.isPlain, ...description };
+    const { isPlain: plain, isolates } = this.#handler;
+    const announcement = { ...this.#identity, revision: REVISION, plain, isolates, ...description };
     this.#socket.ref().write(`${JSON.stringify(announcement)}\n`);
     return new Promise((resolve) => this.#waiting.push(resolve));
   }

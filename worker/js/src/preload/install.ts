@@ -9,15 +9,18 @@ import type { Server as NetServer } from "node:net";
 import { dirname, join } from "node:path";
 import type { Namespace, Server } from "socket.io";
 import { modeOf } from "../adapter/mode.js";
-import { exitWith, StarlingError, warningPrinter } from "../errors.js";
+import { exitWith, StarlingError } from "../errors.js";
 import { observeModules } from "../hosts/node.js";
 import { ENTRY_POINT, isBuiltIn } from "../hosts/socket_io.js";
 import { pathOf } from "./attachments.js";
 import { EarlyOperations, type Treatment } from "./early_operations.js";
+import { honourEnvFiles } from "./env_files.js";
 import { keepPreload } from "./launchers.js";
 import { isTooOld, MICRO_WEBSOCKETS, OWN_ENGINE } from "./obstacles.js";
+import { Requests } from "./requests.js";
 import { currentRun, type Run } from "./run.js";
 import { ADAPTER, HAS_PEERS } from "./settings.js";
+import { checkSideServer } from "./side_server.js";
 import type { Site } from "./site.js";
 import { soon } from "../timers.js";
 import { until } from "../wait.js";
@@ -25,8 +28,6 @@ import { until } from "../wait.js";
 const STICKY = /[\\/]@socket\.io[\\/]sticky[\\/]index\.js$/;
 /** How long an application that has loaded this package has for its own call, after it listens. */
 const OWN_CALL_MS = 3000;
-const SIDE_SERVER =
-  "a second Socket.IO server stays a stock server, whose rooms exist in this process only: make it a namespace";
 
 type Methods = Record<string, ((...args: unknown[]) => unknown) | undefined>;
 type Observer<This> = (target: This, first: unknown, result: unknown) => void;
@@ -121,7 +122,8 @@ function watchWithSite(run: Run, site: Site, prototype: object, version: () => s
 function treatmentOf({ takeover }: Run, site: Site, io: Server): Treatment {
   if (takeover && takeover.io !== io) return "run";
   if (takeover) return takeover.worker.adapters.use.mode === "keep" ? "run" : "wait";
-  const mode = modeOf(ADAPTER, !isBuiltIn(io.sockets.adapter));
+  const { adapter } = io.sockets;
+  const mode = modeOf({ adapter: ADAPTER, hasPeers: HAS_PEERS }, isBuiltIn(adapter) ? undefined : adapter);
   if (mode === "keep") return "run";
   if (site.expects(io.httpServer as NetServer)) return "wait";
   // With `listen`, the other processes receive what goes through the application's adapter.
@@ -144,8 +146,8 @@ async function takeOver(run: Run, io: Server): Promise<void> {
   if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
   const { startWorker } = await import("./automatic.js");
   if (run.takeover?.io === io) return;
-  if (isSideServer(run, io)) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
-  run.isPlain = !cluster.isWorker;
+  if (isSideServer(run, io)) return checkSideServer(io, run.takeover?.io, new Requests(run.control));
+  run.isPlain = true;
   await startWorker(run, io);
 }
 
@@ -157,6 +159,7 @@ function isSideServer({ takeover, site }: Run, io: Server): boolean {
 
 const run = currentRun();
 if (run) {
+  honourEnvFiles(process.env);
   keepPreload();
   if (!run.obstacle) watchModules(run);
 }

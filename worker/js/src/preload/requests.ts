@@ -2,8 +2,10 @@
 
 import { once } from "node:events";
 import { connect } from "node:net";
+import { exitWith } from "../errors.js";
 import type { Binding } from "./binding.js";
 import type { Credentials } from "./certificate.js";
+import { loadedVariables } from "./env_files.js";
 import { credentialsOfServer } from "./https.js";
 import { BUNDLED } from "./obstacles.js";
 
@@ -51,9 +53,23 @@ export class Requests {
   async stock(reason: string, failed: boolean): Promise<void> {
     const reply = await this.#send({ stock: reason, failed });
     if (reply === "taken") process.exit(1);
-    if (!reply?.startsWith("refused ")) return;
-    console.error(reply.slice("refused ".length));
-    process.exit(1);
+    exitIfRefused(reply);
+  }
+
+  /** Reports the variables that the process has loaded itself. Ends it if the node lacks a setting among them. */
+  async variables(): Promise<void> {
+    const variables = loadedVariables(process.env);
+    if (variables.length > 0) exitIfRefused(await this.#send({ variables }));
+  }
+
+  /** Reports why the process would give wrong results. Ends it, unless that would interrupt a service. */
+  async object(objection: string): Promise<void> {
+    exitIfRefused(await this.#send({ objection }));
+  }
+
+  /** Resolves when this child of a cluster, which has no adapter, may take clients. */
+  async admit(): Promise<void> {
+    exitIfRefused(await this.#send({ admit: true }));
   }
 
   /** Reports a server whose socket.io is bundled. Resolves to whether that makes the command a stock server. */
@@ -87,6 +103,10 @@ export class Requests {
     await prepared;
     return reply.finally(() => socket.destroy());
   }
+}
+
+function exitIfRefused(reply: string | undefined): void {
+  if (reply?.startsWith("refused ")) exitWith(reply.slice("refused ".length));
 }
 
 function failureIn(reply: string | undefined): string {

@@ -29,7 +29,7 @@ export interface Run {
   readonly obstacle?: string | undefined;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
   isPackageLoaded: boolean;
-  /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
+  /** Whether the application has no adapter that Starling bypasses, and has not called `useStarling`. */
   isPlain: boolean;
   /** Whether the process has received SIGTERM or SIGINT. */
   hasStopSignal?: boolean;

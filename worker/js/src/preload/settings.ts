@@ -2,8 +2,14 @@
 
 import type { AdapterSetting } from "../adapter/mode.js";
 
+const SETTINGS = process.env.STARLING_RUN_SETTINGS?.split(",") ?? [];
+
 /** Whether a flag or a cluster needs a worker, so that the supervisor refuses a stock server. */
-export const NEEDS_WORKER = process.env.STARLING_RUN_SETTINGS?.split(",").includes("needs_worker") ?? false;
+export const NEEDS_WORKER = SETTINGS.includes("needs_worker");
+/** Whether the supervisor refuses several processes without an adapter. */
+export const ONE_PROCESS = SETTINGS.includes("one_process");
+/** `--local-server` of `starling start`. */
+export const LOCAL_SERVERS = process.env.STARLING_RUN_LOCAL_SERVERS?.split(",").filter(Boolean) ?? [];
 /** `--adapter` of `starling start`. */
 export const ADAPTER = (process.env.STARLING_RUN_ADAPTER || "auto") as AdapterSetting;
 /** Whether the supervisor runs several processes, or is part of a cluster. */

@@ -1,19 +1,52 @@
-// Reports a Socket.IO server that listens beside the one which the node serves.
+// Checks a Socket.IO server that listens beside the one which the node serves.
 
 import type { Server } from "socket.io";
-import { StarlingError, warningPrinter } from "../errors.js";
+import { exitWith, StarlingError, warningPrinter } from "../errors.js";
 import { isBuiltIn } from "../hosts/socket_io.js";
-import { ADAPTER } from "./settings.js";
+import { until } from "../wait.js";
+import { pathOf } from "./attachments.js";
+import { hasAdapterPackage, isConfined } from "./reach.js";
+import type { Requests } from "./requests.js";
+import { ADAPTER, HAS_PEERS, LOCAL_SERVERS } from "./settings.js";
 
-const STOCK = "the node serves one Socket.IO server of this command, and this further one stays a stock server";
+const STOCK = "the node serves one Socket.IO server of this command, so a second Socket.IO server stays a stock server";
 const CUT_OFF =
   `${STOCK}, whose adapter would miss the broadcasts of the first. Use --adapter keep, or give each process a ` +
   "starling command of its own";
+/** How long the application has to set an adapter, and how long if it may be waiting for its database. */
+const PATIENCE_MS = 3000;
+const ADAPTER_PATIENCE_MS = 30_000;
 
-/** Throws if the server would lose events silently. */
-export function reportSideServer(io: Server): void {
+let checks: Promise<unknown> = Promise.resolve();
+
+/** Resolves when the servers that are known so far have passed. */
+export const sideServerChecks = () => checks;
+
+/** Throws if a server on a port of its own would miss the broadcasts of the worker. */
+export function requireBroadcasts(io: Server): void {
   const isBypassed = ADAPTER === "listen" || ADAPTER === "replace";
   if (isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
-  const message = `${STOCK}, which shares rooms only through its own adapter`;
-  warningPrinter()(new StarlingError("unsupported", message));
+}
+
+/** Objects to a server whose rooms would be split. `main` is the worker's server, if this process has that. */
+export function checkSideServer(io: Server, main: Server | undefined, requests: Requests): void {
+  const path = normalize(pathOf(io) ?? "socket.io");
+  if (LOCAL_SERVERS.map(normalize).includes(path)) return;
+  warningPrinter()(new StarlingError("unsupported", `${STOCK}, at ${path}`));
+  if (!HAS_PEERS || ADAPTER === "keep") return;
+  const hasAdapter = ({ sockets }: Server) => !isBuiltIn(sockets.adapter);
+  const check = async () => {
+    if (hasAdapterPackage()) await until(() => hasAdapter(io) || hasAdapter(main ?? io), ADAPTER_PATIENCE_MS);
+    await until(() => hasAdapter(io), PATIENCE_MS);
+    if (!isConfined(io.sockets.adapter)) return;
+    await requests.object(
+      `the rooms of the second Socket.IO server, at ${path}, would be split between processes: make it a namespace, ` +
+        `give it an adapter such as that for Redis, or accept that with --local-server ${path}`,
+    );
+  };
+  checks = Promise.all([checks, check().catch(exitWith)]).then(() => {});
+}
+
+function normalize(path: string): string {
+  return `/${path.replace(/^\/+|\/+$/g, "")}`;
 }

@@ -31,7 +31,7 @@ import {
 import { Ports } from "./ports.js";
 import type { Requests } from "./requests.js";
 import { Router, type SiteWorker } from "./router.js";
-import { reportSideServer } from "./side_server.js";
+import { checkSideServer, requireBroadcasts } from "./side_server.js";
 import { failureOf } from "./stock_process.js";
 
 /** A server that listens for longer is no probe of its port. */
@@ -196,6 +196,7 @@ export class Site {
     const { server } = binding;
     if (this.#failure) return void (await this.#decide(() => this.#fallBack()));
     this.#decided.delete(server);
+    void this.#requests.variables();
     const distributes = this.handoff.offer(binding);
     if (!this.#placements.has(server) && binding.isDiverted) await this.#examineTaken(binding);
     if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
@@ -362,7 +363,9 @@ export class Site {
   async #standBy(server: NetServer): Promise<void> {
     const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];
     if (binding) await this.#giveBack(binding);
-    if (server.listening && io !== this.#worker()?.io) reportSideServer(io);
+    if (!server.listening || io === this.#worker()?.io) return;
+    requireBroadcasts(io);
+    checkSideServer(io, this.#main && this.#attachments.first(this.#main.server), this.#requests);
   }
 
   /** A port that another process of this command has requested is really taken. */

@@ -2,6 +2,7 @@
 //
 // A plain process settles and gets its signal while it has its sockets, as on a stock server. Any other is drained first.
 
+import cluster from "node:cluster";
 import { subscribe } from "node:diagnostics_channel";
 import type { Server as HttpServer, ServerResponse } from "node:http";
 import type { Server as NetServer } from "node:net";
@@ -30,9 +31,13 @@ export class Stopper implements ControlHandler {
     subscribe("http.server.request.start", (message) => this.#track(message as Exchange));
   }
 
-  get isPlain(): boolean {
+  get isolates(): boolean {
     const { isPlain, takeover } = this.#run;
-    return isPlain && takeover !== undefined && !takeover.options.recover && !takeover.options.resume;
+    return isPlain && takeover !== undefined && !takeover.options.resume;
+  }
+
+  get isPlain(): boolean {
+    return this.isolates && !cluster.isWorker;
   }
 
   /** Makes a stop wait for the responses of a server that gets the node's requests. */
@@ -41,7 +46,7 @@ export class Stopper implements ControlHandler {
   }
 
   isolate(isOn: boolean): void {
-    this.#run.takeover?.worker.isolate(isOn && this.isPlain);
+    this.#run.takeover?.worker.isolate(isOn && this.isolates);
   }
 
   expectClosures(isOn: boolean): void {

@@ -12,8 +12,11 @@ import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
 import { listenerOf, untilListener } from "./late_listener.js";
 import { ADOPTED, settingsOf } from "./options.js";
+import { hasAdapterPackage, isConfined } from "./reach.js";
+import { Requests } from "./requests.js";
 import { currentRun, type Run } from "./run.js";
-import { ADAPTER, HAS_PEERS } from "./settings.js";
+import { ADAPTER, HAS_PEERS, ONE_PROCESS } from "./settings.js";
+import { sideServerChecks } from "./side_server.js";
 import { Stopper } from "./stop.js";
 import { describeServer } from "./version.js";
 
@@ -37,6 +40,7 @@ export function supervised(
     isSupervised: true,
     hosting: run.site,
     adapter: ADAPTER,
+    hasPeers: HAS_PEERS,
     url,
     key,
     tls: undefined,
@@ -94,6 +98,15 @@ function checkSessions({ mode, name }: AdapterUse, { recover, resume }: Starling
   }
 }
 
+/** Objects to an adapter that would be kept by default, although it cannot reach the application's other processes. */
+async function checkReach({ mode, name }: AdapterUse, io: Server, requests: Requests): Promise<void> {
+  if (!HAS_PEERS || ADAPTER !== "auto" || mode !== "keep" || !isConfined(io.sockets.adapter)) return;
+  await requests.object(
+    `the application's ${name ?? "adapter"} does not reach all its processes: pass --adapter listen to share rooms, ` +
+      "which bypasses that class for broadcasts, or --adapter keep to leave them split",
+  );
+}
+
 /** Announces the worker before it links, admits clients only once it listens, and drains it on request. */
 function follow(run: Run, io: Server, worker: Worker): void {
   const { control: address, ports } = run;
@@ -101,8 +114,13 @@ function follow(run: Run, io: Server, worker: Worker): void {
   const control = new Control(address, worker.id, stopper);
   run.takeover!.dismiss = () => control.close();
   if (HAS_PEERS || cluster.isWorker) worker.adapters.watchRoomReads(() => control.reportRoomRead());
-  const announce = () =>
-    control.announce({ settings: settingsOf(io), server: describeServer(io), adapter: worker.adapters.use });
+  const requests = new Requests(address);
+  const mayHaveSiblings = () => ONE_PROCESS && cluster.isWorker && worker.adapters.use.name === null;
+  const announce = async () => {
+    const [adapter, expects_adapter] = [worker.adapters.use, mayHaveSiblings() && hasAdapterPackage()];
+    const accepted = control.announce({ settings: settingsOf(io), server: describeServer(io), adapter, expects_adapter });
+    await Promise.all([accepted, requests.variables(), checkReach(adapter, io, requests)]);
+  };
   let listening: Promise<void> | undefined;
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
@@ -133,7 +151,7 @@ function follow(run: Run, io: Server, worker: Worker): void {
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
       const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(async () => {
         await listening;
-        await untilListener(io);
+        await Promise.all([untilListener(io), sideServerChecks(), listening && mayHaveSiblings() && requests.admit()]);
         control.reportListener(() => listenerOf(io));
       });
       await start(timeout, Promise.all([ready, admitting])).catch((error: unknown) => {

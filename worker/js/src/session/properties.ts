@@ -1,13 +1,14 @@
-// Warns about the properties that an application puts on a resumable socket, because only `socket.data` moves.
+// Finds the properties that an application has put on a socket, and that the socket lacks after a move.
 //
-// The next worker's middleware normally sets again what this one's has set. Such a property is reported only if other
-// code changes it, or if the next worker finds it missing.
+// Only `socket.data` moves. The next worker's middleware and `connection` handlers normally set the rest again. A value
+// that they have set may differ there, like a timer. One that other code has set or changed must be the same.
 
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import { inspect, type InspectOptions } from "node:util";
 import type { Socket } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
 import { LATE_PROPERTIES } from "../hosts/socket_io.js";
+import type { State } from "./state.js";
 
 /** NestJS adds `getPattern` for each message. */
 const LATE_MEMBERS = [...LATE_PROPERTIES, "getPattern"];
@@ -16,15 +17,22 @@ const REPORTED_MAX = 100;
 /** Shallow, because a value may refer to the socket, the server or a database client. */
 const SHALLOW: InspectOptions = { depth: 1, customInspect: false, showProxy: true, breakLength: Infinity };
 
-type Bag = Record<string, unknown>;
+export type SavedProperties = Pick<State, "properties" | "changed">;
+
+interface Entry {
+  /** The digests after the `connection` event. */
+  readonly first: ReadonlyMap<string, string>;
+  /** The values in the last saved state. */
+  saved: ReadonlyMap<string, unknown>;
+}
 
 export class Properties {
   readonly #report: Report;
-  /** The members of socket.io itself, and the names that have been reported. */
-  readonly #ignored = new Set(LATE_MEMBERS);
-  readonly #ofMiddleware = new WeakMap<Socket, Map<string, { value: unknown; digest: string }>>();
+  /** The members of socket.io itself. */
+  readonly #members = new Set(LATE_MEMBERS);
+  readonly #entries = new WeakMap<Socket, Entry>();
+  readonly #reported = new Set<string>();
   #hasMembers = false;
-  #reported = 0;
 
   constructor(report: Report) {
     this.#report = report;
@@ -32,50 +40,57 @@ export class Properties {
 
   /** Called before the application has seen the socket. */
   created(socket: Socket): void {
-    if (!this.#hasMembers) for (const name of Object.keys(socket)) this.#ignored.add(name);
+    if (!this.#hasMembers) for (const name of Object.keys(socket)) this.#members.add(name);
     this.#hasMembers = true;
   }
 
-  /** Called after the middleware. `expected` names what the previous worker's middleware had set. */
-  admitted(socket: Socket, expected: readonly string[] = []): void {
-    for (const name of expected) if (!(name in socket)) this.#warn(name);
-    const found = this.#added(socket).map(([name, value]) => [name, { value, digest: digestOf(value) }] as const);
-    if (found.length > 0) this.#ofMiddleware.set(socket, new Map(found));
+  /** Called after the `connection` event. What the previous worker has seen change still counts as changed. */
+  connected(socket: Socket, { changed = {} }: SavedProperties = {}): void {
+    const saved = this.#added(socket);
+    const first = [...saved].flatMap(([name, value]) => (Object.hasOwn(changed, name) ? [] : [[name, digestOf(value)] as const]));
+    if (saved.size > 0) this.#entries.set(socket, { first: new Map(first), saved });
   }
 
-  /** The names of what the middleware has set. */
-  ofMiddleware(socket: Socket): string[] | undefined {
-    const found = this.#ofMiddleware.get(socket);
-    return found && [...found.keys()];
+  /** What the socket's state records of its properties. */
+  describe(socket: Socket): SavedProperties {
+    const [saved, first = new Map<string, string>()] = [this.#added(socket), this.#entries.get(socket)?.first];
+    if (saved.size === 0) return {};
+    this.#entries.set(socket, { first, saved });
+    const digests = [...saved].map(([name, value]) => [name, digestOf(value)] as const);
+    const changed = digests.filter(([name, digest]) => first.get(name) !== digest);
+    return { properties: [...saved.keys()], changed: changed.length > 0 ? Object.fromEntries(changed) : undefined };
   }
 
-  /** With `thoroughly`, it also looks for changes inside the values that middleware has set, which is slow. */
-  check(socket: Socket, thoroughly: boolean): void {
-    for (const [name, value] of this.#added(socket)) {
-      const first = this.#ofMiddleware.get(socket)?.get(name);
-      if (!first || !Object.is(first.value, value) || (thoroughly && first.digest !== digestOf(value)))
-        this.#warn(name);
-    }
+  /** Whether a property has been assigned since the last `describe`. A change inside a value would be slow to find. */
+  hasAssignment(socket: Socket): boolean {
+    const saved = this.#entries.get(socket)?.saved;
+    return [...this.#added(socket)].some(([name, value]) => !saved?.has(name) || !Object.is(saved.get(name), value));
+  }
+
+  /** Whether a resumed socket has what it had on the previous worker. Each lost name is reported once. */
+  areRestored(socket: Socket, { properties = [], changed = {} }: SavedProperties): boolean {
+    const added = this.#added(socket);
+    const differs = (name: string) => Object.hasOwn(changed, name) && changed[name] !== digestOf(added.get(name));
+    const lost = properties.filter((name) => !(name in socket) || differs(name));
+    for (const name of lost) this.#warn(name);
+    return lost.length === 0;
   }
 
   /** A method that the application has wrapped holds no state of its own. */
-  #added(socket: Socket): [string, unknown][] {
-    const isAdded = (name: string) => !this.#ignored.has(name) && !(name in (Object.getPrototypeOf(socket) as Bag));
-    return Object.keys(socket)
-      .filter(isAdded)
-      .map((name) => [name, Object.getOwnPropertyDescriptor(socket, name)?.value]);
+  #added(socket: Socket): Map<string, unknown> {
+    const isAdded = (name: string) => !this.#members.has(name) && !(name in (Object.getPrototypeOf(socket) as object));
+    const names = Object.keys(socket).filter(isAdded);
+    return new Map(names.map((name) => [name, Object.getOwnPropertyDescriptor(socket, name)?.value]));
   }
 
   #warn(name: string): void {
-    if (this.#ignored.has(name) || this.#reported === REPORTED_MAX) return;
-    this.#ignored.add(name);
-    this.#reported++;
-    const remedy = "keep it in socket.data, set it again when socket.recovered is set, or do without resume";
-    this.#report(new StarlingError("data_not_saved", `socket.${name} will not move to another worker: ${remedy}`));
+    if (this.#reported.has(name) || this.#reported.size === REPORTED_MAX) return;
+    this.#reported.add(name);
+    const remedy = "keep it in socket.data, or set it again in middleware or on connection";
+    this.#report(new StarlingError("data_not_saved", `socket.${name} does not move, so its clients reconnect: ${remedy}`));
   }
 }
 
 function digestOf(value: unknown): string {
-  if (typeof value !== "object" || value === null) return "";
-  return createHash("sha256").update(inspect(value, SHALLOW)).digest("base64");
+  return hash("sha256", inspect(value, SHALLOW), "base64");
 }

@@ -63,7 +63,7 @@ export class Releaser {
   /** Saves the connection's sockets and calls their `disconnect` handlers. */
   abandon(connection: Connection): void {
     const connected = connection.sockets.filter((socket) => socket.connected);
-    for (const socket of connected) this.#saver.saveLast(socket);
+    for (const socket of connected) this.#saver.save(socket);
     connection.released = true;
     try {
       this.#engine.remove(connection, "server shutting down");

@@ -56,10 +56,9 @@ export class Saver {
     this.#held.noteSaved(socket, state);
   }
 
-  /** Saves a socket that is about to move. */
-  saveLast(socket: Socket): void {
-    this.#properties?.check(socket, true);
-    this.save(socket);
+  /** Saves the changes that the next round would find. */
+  saveAll(): void {
+    for (const saved of this.#saved.values()) this.#saveIfChanged(saved);
   }
 
   /** Saves a socket at once, if it is one of those that are saved. */
@@ -106,7 +105,7 @@ export class Saver {
       claim,
       id: connectionOf(socket).entry(socket.nsp.name)?.id === socket.id ? undefined : socket.id,
       numbers: numbers.length > 0 ? numbers : undefined,
-      properties: this.#properties?.ofMiddleware(socket),
+      ...this.#properties?.describe(socket),
       identity,
     };
     try {
@@ -133,8 +132,11 @@ export class Saver {
     for (let left = Math.ceil(this.#saved.size / STEPS); left > 0; left--) {
       const saved = this.#round.next().value ?? (this.#round = this.#saved.values()).next().value;
       if (!saved) return;
-      this.#properties?.check(saved.socket, false);
-      if (!isSameData(saved.socket.data, saved.data)) this.save(saved.socket);
+      this.#saveIfChanged(saved);
     }
+  }
+
+  #saveIfChanged({ socket, data }: Saved): void {
+    if (!isSameData(socket.data, data) || this.#properties?.hasAssignment(socket)) this.save(socket);
   }
 }

@@ -28,7 +28,7 @@ import { parseTypedName } from "../wire/room_types.js";
 import { cleanUp } from "./forwarding.js";
 import { HeldSessions } from "./held.js";
 import { hookSockets } from "./hooks.js";
-import { Properties } from "./properties.js";
+import { Properties, type SavedProperties } from "./properties.js";
 import { Saver } from "./saver.js";
 import { decodeState, type State } from "./state.js";
 import { runTrial } from "./trial.js";
@@ -63,8 +63,8 @@ export interface SessionOptions {
 interface Entering {
   claim: number | undefined;
   resumed: boolean;
-  /** What the previous worker's middleware has put on a resumed socket. */
-  properties?: string[] | undefined;
+  /** What a resumed socket had on the previous worker. */
+  properties?: SavedProperties | undefined;
   /** The identity in the saved state. */
   identity?: Identity | undefined;
   /** The fields of the saved `data` of an identified socket, before any middleware has run. */
@@ -213,7 +213,7 @@ export class Sessions {
     if (claim === undefined && !resume && !hasRecovery) return this.#hookPlain(socket);
     this.#hookSession(socket);
     const resumed = from?.claim === 0;
-    const properties = resumed ? restored?.properties : undefined;
+    const properties = resumed ? restored : undefined;
     const fields = restored?.identity && Object.entries((socket.data ?? {}) as object);
     this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity, fields });
   }
@@ -284,9 +284,8 @@ export class Sessions {
   /** Emits `connect` or, after that, `connection`. */
   #announce(socket: Socket, event: string): void {
     const { claim, resumed, properties, identity } = this.#entering.get(socket)!;
-    const { link, conn, work } = connectionOf(socket);
+    const { link, work } = connectionOf(socket);
     if (event === "connect") {
-      this.#properties?.admitted(socket, properties);
       if (claim !== undefined) this.held.open(socket, claim);
       // The middleware of a resumed socket has seen the first handshake, which knows of no later sign-out.
       if (identity && (resumed || !this.#identities.of(socket))) this.#identities.set(socket, identity);
@@ -301,10 +300,17 @@ export class Sessions {
     try {
       work.emit(socket.nsp, event, [socket]);
     } finally {
+      this.#properties?.connected(socket, properties);
       this.saver.save(socket);
-      const report = () => link.send(frames.resumed(conn, socket.nsp.name));
-      if (resumed) void work.idle(BEFORE_MOVE, CONNECTION_HANDLERS_MS).then(report);
+      if (resumed) void work.idle(BEFORE_MOVE, CONNECTION_HANDLERS_MS).then(() => this.#endMove(socket, properties));
     }
+  }
+
+  /** Lets the node pass on the client's input, unless its handlers would miss a property. */
+  #endMove(socket: Socket, properties: SavedProperties = {}): void {
+    const connection = connectionOf(socket);
+    if (socket.connected && this.#properties?.areRestored(socket, properties) === false) return this.evict(socket);
+    connection.link.send(frames.resumed(connection.conn, socket.nsp.name));
   }
 
   readonly #announceRooms = (socket: Socket, rooms: string[]): void => {

@@ -21,8 +21,10 @@ export interface State {
   id?: string | undefined;
   /** The rooms that the application has named by numbers. */
   numbers?: number[] | undefined;
-  /** The names of the properties that middleware has put on the socket. */
+  /** The names of the properties that the application has put on the socket. */
   properties?: string[] | undefined;
+  /** The digests of those that it has set or changed after the `connection` event. */
+  changed?: Record<string, string> | undefined;
   /** Present if `identify` was called. */
   identity?: Identity | undefined;
 }

@@ -21,8 +21,16 @@ export interface NodeSettings {
   seen?: boolean;
   /** Whether the node tells the room 7 from the room "7". */
   types?: boolean;
+  /** Whether the node keeps operations behind the removals that have caused them. */
+  removals?: boolean;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
+}
+
+/** A bulk operation of another sender. */
+export interface Removal {
+  sender: string;
+  position: number;
 }
 
 export interface Member {
@@ -184,6 +192,7 @@ export type NodeFrame =
   | { kind: "connection_error"; error: ConnectionError }
   | { kind: "ping" }
   | { kind: "probe" }
+  | { kind: "removals"; removals: Removal[] }
   | { kind: "error"; message: string };
 
 /** Throws if the frame is malformed. */
@@ -276,6 +285,8 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "dropped", carried: r.u32(), count: r.u32() };
     case 46:
       return { kind: "probe" };
+    case 50:
+      return { kind: "removals", removals: r.list(() => ({ sender: r.sender(), position: r.u64() })) };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

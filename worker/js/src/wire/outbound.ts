@@ -1,5 +1,6 @@
 // The frames that a worker sends to a node.
 
+import type { Removal } from "./inbound.js";
 import type { Packet } from "./packet.js";
 import { Writer } from "./writer.js";
 
@@ -21,8 +22,8 @@ const WITH_STATE = 2;
 const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
 /** The field `seq` of BROADCAST and PUBLISH. A node of 0.7.0 appends a token to the event for any other value. */
 const NO_SEQ = 0;
-/** The size of the POSITION frame that `frames.at` prepends. */
-export const POSITION_BYTES = 13;
+/** The kind of a stamp. */
+export const AFTER = 119;
 
 export interface Target {
   namespace: string;
@@ -125,7 +126,7 @@ export const frames = {
   hello: (hello: Hello & LinkHistory) =>
     w
       .begin(65)
-      .json({ ...hello, ...CONSTANT_KEYS, seen: true, types: true })
+      .json({ ...hello, ...CONSTANT_KEYS, seen: true, types: true, removals: true })
       .finish(),
   accept: (conn: number, headers: Headers, findings?: Findings) =>
     w.begin(66).u64(conn).json({ headers, findings }).finish(),
@@ -178,6 +179,13 @@ export const frames = {
   released: (conn: number, kept: boolean) => w.begin(88).u64(conn).u8(Number(kept)).finish(),
   resumed: (conn: number, namespace: string) => w.begin(89).u64(conn).str(namespace).finish(),
   ready: () => w.begin(90).finish(),
+  /** A stamp. The pair of zeros distinguishes it from that of a carrier. */
+  after: (removals: readonly Removal[]) => {
+    w.begin(AFTER).u32(removals.length + 1);
+    w.u64(0).u64(0);
+    for (const { sender, position } of removals) w.sender(sender).u64(position);
+    return w.finish();
+  },
   /** POSITION and the frame that it numbers, as one buffer. */
   at: (position: number, frame: Buffer) => w.begin(91).u64(position).finishBefore(frame),
   emit: (conn: number, id: string, previous: number, packet: Packet) =>
@@ -226,7 +234,7 @@ export const frames = {
 
 /** Turns each POSITION in a run of results of `frames.at` into RESENT, in place. */
 export function markResent(run: Buffer): Buffer {
-  for (let at = 0; at < run.length; at += POSITION_BYTES + 4 + run.readUInt32BE(at + POSITION_BYTES)) run[at + 4] = 105;
+  for (let at = 0; at < run.length; at += 4 + run.readUInt32BE(at)) if (run[at + 4] === 91) run[at + 4] = 105;
   return run;
 }
 

@@ -41,6 +41,11 @@ export class Reader {
     return Buffer.from(this.#buffer.subarray(this.#take(this.u32()), this.#at));
   }
 
+  /** The eight bytes of a sender's id. */
+  sender(): string {
+    return String.fromCharCode(...Array.from({ length: 8 }, () => this.u8()));
+  }
+
   str(): string {
     return this.#buffer.toString("utf8", this.#take(this.u32()), this.#at);
   }

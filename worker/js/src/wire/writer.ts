@@ -54,6 +54,12 @@ export class Writer {
     return this;
   }
 
+  /** The eight bytes of a sender's id. */
+  sender(id: string): this {
+    this.#append(Buffer.from(id, "latin1"));
+    return this;
+  }
+
   str(value: string): this {
     this.#reserve(4 + (value.length <= SHORT_STRING ? value.length * 3 : Buffer.byteLength(value)));
     const length = this.#slab.write(value, this.#end + 4);

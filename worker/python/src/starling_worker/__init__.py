@@ -57,7 +57,7 @@ def use_starling(
     serve_clients: bool | None = ...,
     path: str | None = ...,
     http_port: int | None = ...,
-    require_guards: bool = ...,
+    require_guards: bool | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -79,7 +79,7 @@ def use_starling(
     serve_clients: bool | None = ...,
     path: str | None = ...,
     http_port: int | None = ...,
-    require_guards: bool = ...,
+    require_guards: bool | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -100,7 +100,7 @@ def use_starling(
     serve_clients: bool | None = None,
     path: str | None = None,
     http_port: int | None = None,
-    require_guards: bool = False,
+    require_guards: bool | None = None,
     timeout: float | None = None,
     max_buffer: int = _startup.MAX_BUFFER,
     environ: Mapping[str, object] | None = None,
@@ -130,7 +130,8 @@ def use_starling(
         http_port: The port of this process's pages, for nodes with `workers.serve_http`. The default is
             `STARLING_HTTP_PORT`.
         require_guards: Refuse a client whose handshake cannot pass through the HTTP server and its middleware,
-            because that redirects it or does not run. By default such a client is admitted with a warning.
+            because that redirects it or does not run. By default only a worker that is meant to run without an
+            HTTP server admits such a client. `False` always admits it, with a warning.
         timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.

@@ -4,9 +4,10 @@ import asyncio
 import contextlib
 import gc
 import logging
+import os
 import socket
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterable, Iterator
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
@@ -39,32 +40,54 @@ class Target(NamedTuple):
     obstacle: str | None = None
     """Why it cannot be a worker."""
     further: str | None = None
-    """With further servers behind the same HTTP server: `shared` if all have a message queue, or else `local`."""
+    """With further servers behind the same HTTP server: `local` if one of them needs a worker, or else `shared`."""
+    others: tuple[Any, ...] = ()
+    """Those servers, also if `use_starling` has chosen this one."""
 
 
 def find(http_server: str, application: object) -> Target | None:
     """The Socket.IO server to which a web application leads. Among several, every process finds the same one."""
     targets = [Target(server, route) for server in [*records.servers] if (route := route_to(server, application))]
     targets = [each for each in targets if not any(_hides(other, each) for other in targets)]
-    targets = [each for each in targets if _startup.worker_of(each.server)] or targets
-    if not targets:
+    chosen = [each for each in targets if _startup.worker_of(each.server)] or targets
+    if not chosen:
         return None
-    first, *others = sorted(targets, key=_rank)
-    further = ("shared" if all(map(_has_queue, others)) else "local") if others else None
+    first, *others = sorted(chosen, key=_rank)
+    further = ("local" if any(_needs_worker(each.server) for each in others) else "shared") if others else None
+    first = first._replace(further=further, others=tuple(each.server for each in targets if each is not first))
     try:
-        return first._replace(obstacle=_obstacle(http_server, first.server), further=further)
+        return first._replace(obstacle=_obstacle(http_server, first.server))
     except StarlingError as error:
-        return first._replace(obstacle=str(error), further=further)
+        return first._replace(obstacle=str(error))
 
 
-def _has_queue(target: Target) -> bool:
-    return isinstance(target.server.manager, (PubSubManager, AsyncPubSubManager))
+def check_side_servers(servers: Iterable[Any]) -> None:
+    """Objects to the mounted ones among these stock servers whose rooms would be split between processes."""
+    for server in servers if control.shares_with_peers() else ():
+        if _needs_worker(server) and Mounts(server).exist:
+            path = _path_of(server)
+            control.object_to(
+                f"it has several Socket.IO servers, and the rooms of that at {path} would be split between processes: "
+                f"make it a namespace, give it a message queue, or accept that with --local-server {path}"
+            )
+
+
+def _needs_worker(server: Any) -> bool:
+    """Whether a server has no message queue, and `--local-server` does not name it."""
+    if isinstance(server.manager, (PubSubManager, AsyncPubSubManager)):
+        return False
+    # Finding the path searches the heap.
+    return not (os.environ.get("STARLING_RUN_LOCAL_SERVERS") and control.is_declared_local(_path_of(server)))
+
+
+def _path_of(server: Any) -> str:
+    return "/" + (Mounts(server).path or first_client.DEFAULT_PATH).strip("/")
 
 
 def _rank(target: Target) -> tuple[bool, bool, str]:
-    """A server without a message queue needs the worker most. A mount of aiohttp or Tornado has no path."""
+    """A mount of aiohttp or Tornado has no path."""
     path = str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
-    return _has_queue(target), path != first_client.DEFAULT_PATH, path
+    return not _needs_worker(target.server), path != first_client.DEFAULT_PATH, path
 
 
 def hidden_paths(http_server: object) -> set[str]:
@@ -92,9 +115,9 @@ def link(target: Target, late_port: int | None) -> Coroutine[Any, Any, object] |
         return None
     if target.further:
         log.warning(
-            "The node serves the Socket.IO server at /%s. The further ones stay stock servers, which share rooms "
+            "The node serves the Socket.IO server at %s. The further ones stay stock servers, which share rooms "
             "through their own client managers, and whose polling clients need sticky sessions",
-            (Mounts(target.server).path or first_client.DEFAULT_PATH).strip("/"),
+            _path_of(target.server),
         )
     application = Application.inspect(target.server)
     if flask_app := getattr(target.route[-1], "flask_app", None):

@@ -1,29 +1,31 @@
 """The connection to the supervisor, which names its port and a token in `STARLING_RUN`.
 
-The worker sends its settings as lines of JSON, and the supervisor replies `accepted` once the node has adopted them.
-Before it signals the process, the supervisor sends `drain MILLISECONDS` and waits for `drained`.
-`received N` counts the messages that have arrived through the application's client manager.
-`reads manager.rooms` reports that the application has read the rooms of this process.
+The supervisor's `control.md` specifies its lines.
 """
 
 import contextlib
 import functools
 import json
 import os
+import signal
 import socket
 import threading
 import time
-from collections.abc import Callable
+from concurrent import futures
 from importlib import metadata
 
 from ._base import forks
 from ._base.errors import StarlingError
 from ._handshake.site import Role
-from ._launch import control
+from ._launch import control, records
 from ._wire.fields import Json
 from ._worker import Worker
 
 _REPORT_SECONDS = 1
+# Without this revision, the supervisor of 0.7.0 sends only `accepted` and `drain`.
+_REVISION = 2
+_SERVERS = ("aiohttp", "asyncio", "gunicorn", "starling_worker", "uvicorn", "uvicorn_worker", "uvloop", "werkzeug")
+_SETTLE_SECONDS = 5
 
 
 def is_supervised() -> bool:
@@ -42,11 +44,18 @@ def attach(worker: Worker) -> None:
             "settings": worker.profiler.settings(),
             "server": _library(),
             "adapter": worker.adapter.describe(),
+            "plain": worker.adapter.is_plain and _has_own_signal_handler(),
+            "isolates": worker.adapter.isolates,
+            "processes": records.processes,
+            "revision": _REVISION,
         }
         if supervisor is None:
+            control.report_variables()
+            if objection := worker.adapter.objection:
+                control.object_to(objection)
             supervisor = _Supervisor(worker.id, announcement)
             worker.on_abandon = supervisor.leave
-            forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
+            forks.spawn(supervisor.serve, worker)
         supervisor.announce(announcement)
         supervisor.report_received(worker.adapter.received)
         if worker.adapter.room_reads.has_occurred:
@@ -54,6 +63,12 @@ def attach(worker: Worker) -> None:
 
     announce()
     worker.on_update = announce
+
+
+def _has_own_signal_handler() -> bool:
+    """The handlers of the HTTP servers close the clients before they run the application's code for its shutdown."""
+    handler = signal.getsignal(signal.SIGTERM)
+    return callable(handler) and str(getattr(handler, "__module__", "")).partition(".")[0] not in _SERVERS
 
 
 @functools.cache
@@ -107,15 +122,20 @@ class _Supervisor:
             self._stream.shutdown(socket.SHUT_WR)
         self._ended.wait(control.REPLY_SECONDS)
 
-    def serve(self, drain: Callable[[float], None]) -> None:
-        """Calls `drain` with the window in seconds. The connection stays open until the process ends."""
+    def serve(self, worker: Worker) -> None:
+        """The connection stays open until the process ends."""
         with forks.private(self._stream), contextlib.suppress(OSError):
-            while line := self._lines.readline(control.MAX_LINE):
-                control.exit_if_refused(line.decode(errors="replace").strip())
-                command, _, milliseconds = line.strip().partition(b" ")
-                if command == b"drain" and milliseconds.isdigit():
-                    drain(min(int(milliseconds), 2**32 - 1) / 1000)
-                    self._send("drained")
+            while line := self._lines.readline(control.MAX_LINE).decode(errors="replace"):
+                control.exit_if_refused(line.strip())
+                match line.split():
+                    case ["isolate", flag]:
+                        worker.adapter.isolate(flag == "1")
+                    case ["settle", *_]:
+                        futures.wait(worker.flush(), _SETTLE_SECONDS)
+                        self._send("settled")
+                    case ["drain", milliseconds, *_] if milliseconds.isdecimal():
+                        worker.drain(min(int(milliseconds), 2**32 - 1) / 1000).result()
+                        self._send("drained")
         self._ended.set()
 
     def _send(self, line: str) -> None:

@@ -63,6 +63,7 @@ from ._wire.incoming import (
     InterestChange,
     Open,
     Probe,
+    Removals,
     Reply,
     Silence,
     Status,
@@ -460,6 +461,8 @@ class Worker:
                 if not self._closing.has_begun:
                     self._notices.count(f"A node is closing a client's connection: {frame.cause}")
                 return self._dispatcher.receive(link, frame)
+            case Removals():
+                self._links.removals.note(frame.latest)
             case InterestChange():
                 link.interest.update(frame.added, frame.removed)
             case Evict():
@@ -480,6 +483,7 @@ class Worker:
 
     def _welcome(self, link: Link, details: Json) -> None:
         link.node, link.takes_seen = details["node"], bool(details["settings"].get("seen"))
+        link.orders_removals = bool(details["settings"].get("removals"))
         self._dialing.on_welcome(link, details["settings"])
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.

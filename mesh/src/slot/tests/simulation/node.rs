@@ -360,8 +360,7 @@ impl Simulation {
             }
             Output::Append { frame, bytes: _ } => {
                 self.must_not_be_volatile(at, &frame);
-                let place = (frame.lineage, frame.n);
-                self.nodes[at].holds.entry(frame.slot).or_default().insert(place);
+                self.nodes[at].holds.entry(frame.slot).or_default().insert((frame.lineage, frame.n));
                 if let Some(record) = Key::decode(&frame.payload).and_then(|key| self.checker.messages.get_mut(&key)) {
                     record.holders.insert((at, generation));
                     record.sorted |= frame.is_copy();

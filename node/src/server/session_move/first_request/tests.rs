@@ -10,7 +10,7 @@ fn request(query: &str, headers: &[(&str, &str)]) -> Request<()> {
 }
 
 fn guarded() -> Findings {
-    Findings { digest: "ab".to_owned(), guarded: true, once: false }
+    Findings { digest: "ab".to_owned(), guarded: true, ..Findings::default() }
 }
 
 #[test]

@@ -18,9 +18,11 @@ use crate::{
     state::peer_call::json,
     worker::{
         batch::WorkerMessage,
+        causes::Stamp,
         census::{Census, Holdings, Splits},
         external::Addressees,
-        tails::{Extract, Head},
+        journal::{UNNUMBERED, source_of},
+        tails::{Extract, Head, removals::Missed},
     },
 };
 
@@ -48,6 +50,10 @@ enum Request {
     Heads,
     /// The reply is an [`Extract`], or null.
     Tail { sender: String, reached: u64 },
+    /// The reply is a [`Stamp`] with the last removal of each sender.
+    LastRemovals,
+    /// The reply has the [`Missed`] removals, or is null.
+    Removals { sender: String, after: u64 },
 }
 
 /// Handles a peer's request. Dropping the responder refuses it.
@@ -72,7 +78,12 @@ pub(crate) fn serve(context: &Context, body: &[u8], responder: Responder) {
             responder.answer(json(&(clock::wall_us(), context.workers.tails().heads(clock::now()))).into());
         }
         Ok(Request::Tail { sender, reached }) => {
-            responder.answer(json(&context.workers.tails().extract(&sender, reached)).into());
+            let removals = context.workers.causes().removals(source_of(&sender));
+            responder.answer(json(&context.workers.tails().extract(&sender, reached, removals)).into());
+        }
+        Ok(Request::LastRemovals) => responder.answer(json(&context.workers.causes().removals(UNNUMBERED)).into()),
+        Ok(Request::Removals { sender, after }) => {
+            responder.answer(json(&context.workers.tails().removals(&sender, after)).into());
         }
         Err(error) => tracing::debug!(%error, "refused an undecodable request from a peer"),
     }
@@ -90,6 +101,23 @@ pub(crate) async fn heads(context: &Context, node: NodeId) -> Result<Vec<Head>, 
 pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reached: u64) -> Option<Extract> {
     let request = Request::Tail { sender: sender.to_owned(), reached };
     context.peer_call(KIND, &json(&request), TAIL_TIMEOUT).query(node).await.ok()?
+}
+
+/// Requests the last removal of each sender from all peers.
+pub(crate) async fn last_removals(context: &Context) -> Stamp {
+    let call = context.peer_call(KIND, &json(&Request::LastRemovals), TIMEOUT / 2);
+    call.query_all::<Stamp>(&context.live_peers()).await.concat()
+}
+
+/// Requests a sender's removals after a position. The reply is `None` if the peer does not know that sender.
+pub(crate) async fn removals(
+    context: &Context,
+    node: NodeId,
+    sender: &str,
+    after: u64,
+) -> Result<Option<Missed>, RequestError> {
+    let request = Request::Removals { sender: sender.to_owned(), after };
+    context.peer_call(KIND, &json(&request), TIMEOUT).query(node).await
 }
 
 /// Sends this node's requests. Never returns.

@@ -343,6 +343,17 @@ impl Sequencer {
         Some(Release { frame, only, timed_out })
     }
 
+    /// When a room's oldest frame has arrived, if it is a worker's and may soon be released without its marker.
+    pub(crate) fn unmarked_since(&self, room: &RoomKey, now: Instant) -> Option<Instant> {
+        let Queued { frame, deadline, .. } = self.rooms.get(room)?.frames.front()?;
+        let is_unmarked = match self.marker_of(frame) {
+            Marker::None => frame.id.starts_with(PUBLISH_ID_PREFIX),
+            Marker::Expected(..) => *deadline <= now + 2 * AWAITED_MARGIN,
+            Marker::Open(..) | Marker::Delivered(..) => false,
+        };
+        deadline.checked_sub(TIMEOUT).filter(|_| is_unmarked && self.queued_bytes <= QUEUED_BYTES_MAX)
+    }
+
     fn has_waited(&self, queued: &Queued, link: LinkId, now: Instant) -> bool {
         let is_awaited = self.publishers.get(&link).is_some_and(|publisher| publisher.supply == Supply::Awaited);
         let margin = if is_awaited { AWAITED_MARGIN } else { Duration::ZERO };

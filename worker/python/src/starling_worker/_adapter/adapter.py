@@ -61,6 +61,7 @@ class Adapter:
         default = "keep" if self._name else "replace"
         self._mode = default if self._requested == "auto" else self._requested or "replace"
         self._received = 0
+        self._options = options
         self.room_reads = RoomReads()
         if self._mode == "keep" and (options.recover or options.resume):
             control.refuse(
@@ -68,6 +69,27 @@ class Adapter:
                 f"{self._name or 'the client manager'}. Put all instances into one cluster, and then pass "
                 "--adapter listen"
             )
+
+    @property
+    def objection(self) -> str | None:
+        """Why the default mode would split the rooms. Only a message queue is known to reach other processes."""
+        has_queue = issubclass(self._class, (socketio.PubSubManager, AsyncPubSubManager))
+        if self._requested != "auto" or not self._name or has_queue or not control.shares_with_peers():
+            return None
+        return (
+            f"the application's {self._name} has no message queue, and so does not reach its other processes: pass "
+            "--adapter replace to share rooms, or --adapter keep to leave them to that class"
+        )
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the application was written for processes that reach only their own clients, or its queue."""
+        return self._options.automatic and not self._options.resume and (self.is_kept or not self._name)
+
+    @property
+    def isolates(self) -> bool:
+        """A session that recovers on another worker would miss the broadcasts of an isolated one."""
+        return self.is_plain and not self._options.recover
 
     @property
     def received(self) -> int:
@@ -83,6 +105,10 @@ class Adapter:
     def is_kept(self) -> bool:
         """Whether the application's operations go through its own manager."""
         return self._mode == "keep"
+
+    def isolate(self, is_on: bool) -> None:
+        """Limits the broadcasts to this process, if the application was written for that."""
+        self._manager._parts.emitter.isolate(is_on and self.isolates)
 
     def describe(self) -> Json:
         return {"mode": self._mode, "name": self._name}

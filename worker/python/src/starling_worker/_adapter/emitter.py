@@ -45,9 +45,18 @@ def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
 class Emitter:
     def __init__(self, server: Any, links: Links, sockets: Sockets, acks_from_all: bool) -> None:
         self._acks_from_all = acks_from_all
+        self._is_isolated = False
         self._server = server
         self._links = links
         self._sockets = sockets
+
+    @property
+    def is_isolated(self) -> bool:
+        return self._is_isolated
+
+    def isolate(self, is_on: bool) -> None:
+        """Limits the broadcasts that are not stored to the clients of this process."""
+        self._is_isolated = is_on
 
     def emit(
         self,
@@ -66,7 +75,8 @@ class Emitter:
             if room is None:
                 raise ValueError("Cannot use callback without a room set.")
             callback = _first_call_only(callback)
-        self._send(event, data, namespace or "/", room, skip_sid, callback, ignore_queue, follows_moves=True)
+        is_local = ignore_queue or (self._is_isolated and callback is not None)
+        self._send(event, data, namespace or "/", room, skip_sid, callback, is_local, follows_moves=True)
 
     def emit_locally(
         self,
@@ -129,7 +139,7 @@ class Emitter:
             target = Target(namespace, names, skipped)
             if callback:
                 self._broadcast_with_ack(target, packet, callback)
-            elif is_local:
+            elif is_local or (self._is_isolated and not (for_replay or any(map(self._links.rules.has_history, names)))):
                 self._links.send_all(outgoing.broadcast(target, outgoing.OWN_SOCKETS, packet), target.rooms)
             else:
                 self._links.broadcast(target, packet, for_replay)

@@ -106,6 +106,8 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
     def _close_room(self, room: Hashable, namespace: str | None) -> None:
         if self._parts.sockets.lock.inherited:
             self._parts.in_child().close_room(room, namespace or "/")
+        elif self._parts.emitter.is_isolated:
+            self._close_room_locally(room, namespace or "/")
         else:
             self._parts.issue("close_room", room, namespace or "/")
 

@@ -108,7 +108,7 @@ class Options:
     automatic: bool = field(default=False, kw_only=True)
     """The application has not called `use_starling`."""
     recover: bool = field(default=False, kw_only=True)
-    require_guards: bool = field(default=False, kw_only=True)
+    require_guards: bool | None = field(default=None, kw_only=True)
     recovery_window: float = field(default=120, kw_only=True)
 
     def __post_init__(self) -> None:

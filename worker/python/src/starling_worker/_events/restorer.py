@@ -104,7 +104,9 @@ class Restorer:
                 self._refuse(connection, frame)
                 self._server.manager.basic_disconnect(socket.sid, socket.namespace)
             connection.restoring = None
-            if not frame.recovers:
+            if socket and not frame.recovers and not self._sockets.sessions.has_entries(connection):
+                connection.link.send(outgoing.close(connection.conn))
+            elif not frame.recovers:
                 connection.link.send(outgoing.resumed(connection.conn, frame.namespace))
         if socket and socket.kicked:
             yield partial(self._server.disconnect, socket.sid, socket.namespace)

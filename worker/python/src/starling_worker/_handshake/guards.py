@@ -1,7 +1,6 @@
 """Lets the application's HTTP server, its middleware and Engine.IO decide about a handshake.
 
-Invariant: a client is admitted only if its request has arrived in Engine.IO, or with a warning that names why it
-could not. With `require_guards` there is no such exception.
+Invariant: a client is admitted only if its request has arrived in Engine.IO, or `Site.requires_guards` is false.
 """
 
 import re
@@ -84,7 +83,7 @@ class Guards:
             cause = f"the HTTP server did not reply to a handshake ({type(replay.error).__name__})"
             is_expected = self._options.supervised and (self._has_arrived or self._site.is_mounted())
             if isinstance(replay.error, ConnectionRefusedError) and not is_expected:
-                return (yield from self._without_middleware(connection, request, cause, _UNAVAILABLE))
+                return (yield from self._unchecked(connection, request, cause, _UNAVAILABLE))
             self._notices.count(f"A client is refused, because {cause}")
             return _UNAVAILABLE
         if not (replay.is_decided or _has_arrived(replay)):
@@ -101,8 +100,8 @@ class Guards:
         if request.get("other_path"):
             return _MISDIRECTED if response.status in _ELSEWHERE else refusal
         if 300 <= response.status < 400 and not self._options.supervised:
-            cause = f"the HTTP server redirects the handshake ({response.status})"
-            return (yield from self._without_middleware(connection, request, cause, refusal))
+            cause = "the HTTP server redirects the handshake (for https, set server.trusted_proxies on the nodes)"
+            return (yield from self._unchecked(connection, request, cause, refusal))
         if self._has_arrived:
             return refusal
         is_mounted = self._site.is_mounted()
@@ -181,20 +180,26 @@ class Guards:
         _additions.apply(additions, environ, partial(_complete, to))
         return self._check_options(environ, request, node_has_checked=True) or Accepted(environ, [], additions)
 
+    def _unchecked(
+        self, connection: Connection, request: Json, cause: str, refusal: Response
+    ) -> _Step[Accepted | Response]:
+        """The application has an HTTP server, which has not let the handshake through."""
+        if self._options.require_guards is None:
+            self._notices.count(f"A client is refused, because {cause}")
+            return refusal
+        return (yield from self._without_middleware(connection, request, cause, refusal))
+
     def _without_middleware(
         self, connection: Connection, request: Json, cause: str | None, refusal: Response
     ) -> _Step[Accepted | Response]:
         """Without a `cause` the process has no HTTP server, which `Site` reports."""
         if request.get("other_path") and not request.get("resumed"):
             return _MISDIRECTED
-        if self._options.require_guards:
-            self._notices.count(f"require_guards refuses a client, because {cause or 'no HTTP server runs'}")
+        if self._site.requires_guards:
+            self._notices.count(f"A client is refused, because {cause or 'no HTTP server runs'}")
             return refusal
         if cause:
-            self._notices.count(
-                f"A client is admitted without the application's HTTP middleware, because {cause}. "
-                "To refuse such clients, pass require_guards=True"
-            )
+            self._notices.count(f"A client is admitted without the application's HTTP middleware, because {cause}")
 
         def accept() -> Accepted | Response:
             environ = self._build(request)

@@ -78,9 +78,14 @@ class Site:
         """Whether the application has called `use_starling` before the node has taken its HTTP server's address."""
         return self._needs_pages and not records.front and self._role is not Role.SERVING
 
+    @property
+    def requires_guards(self) -> bool:
+        """Whether a client is refused if no HTTP server of this process can check its handshake."""
+        return not self._is_standalone() if self._options.require_guards is None else self._options.require_guards
+
     def start(self) -> None:
         self._finder.start()
-        needs_server = self._needs_pages or self._options.require_guards or self._finder.is_starting()
+        needs_server = self._needs_pages or self.requires_guards or self._finder.is_starting()
         if needs_server and not self._is_descendant:
             self._role = Role.STARTING
             self._mark_descendants()
@@ -181,12 +186,11 @@ class Site:
         if self._role is Role.SERVING or self._finder.is_starting():
             return
         if not self._needs_pages:
-            is_standalone = self._is_waiting or options.serve_clients or not self._mounts.exist
-            if not options.require_guards and (is_standalone or is_late):
+            if not self.requires_guards and (self._is_standalone() or is_late):
                 self._role = Role.SERVING
             elif is_late:
-                cause = _no_server(options.http_port)
-                self._notices.once(f"This worker gets no clients, because of require_guards: {cause}")
+                remedy = "" if options.require_guards else ". To serve without one, call wait() on the worker"
+                self._notices.once(f"This worker gets no clients, because {_no_server(options.http_port)}{remedy}")
         elif options.serve_clients and ports.is_open(options.http_port or 0):
             if not options.require_guards:
                 self._role = Role.SERVING
@@ -202,7 +206,12 @@ class Site:
             )
         elif destination is None and not self.may_get_server() and (self._mounts.exist or unsupported_name()):
             cause = _no_server(self._options.http_port)
-            self._notices.once(f"Clients are admitted without the application's HTTP middleware: {cause}")
+            result = "refused" if self.requires_guards else "admitted without the application's HTTP middleware"
+            self._notices.once(f"Clients are {result}: {cause}")
+
+    def _is_standalone(self) -> bool:
+        """Whether the application shows that it runs without an HTTP server."""
+        return self._is_waiting or bool(self._options.serve_clients) or not self._mounts.exist
 
     def _age(self) -> float:
         return 0 if self._since is None else time.monotonic() - self._since

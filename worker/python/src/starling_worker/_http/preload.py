@@ -16,6 +16,7 @@ _REPLY_SECONDS = 5
 _LAUNCH = "starling_worker._launch"
 _LAUNCH_HOOKS = {
     "aiohttp.web_runner": "loops.patch_aiohttp",
+    "dotenv.main": "variables.patch_dotenv",
     "eventlet": "wsgi.patch_eventlet",
     "eventlet.wsgi": "wsgi.patch_eventlet_wsgi",
     "flask_socketio": "libraries.patch_flask_socketio",

@@ -8,6 +8,7 @@ import socket
 import sys
 from typing import NoReturn
 
+from . import variables
 from .facts import Facts, Verdict
 
 REPLY_SECONDS = 30
@@ -57,12 +58,36 @@ def needs_worker() -> bool:
     return "needs_worker" in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
 
 
+def shares_with_peers() -> bool:
+    """Whether the application runs in a cluster or with `--workers`, and `--adapter keep` has not limited its rooms."""
+    has_others = "STARLING_RUN_CLUSTER" in os.environ or os.environ.get("STARLING_RUN_PROCESSES", "1") != "1"
+    return has_others and os.environ.get("STARLING_RUN_ADAPTER", "keep") != "keep"
+
+
+def is_declared_local(path: str) -> bool:
+    """Whether `--local-server` names the Socket.IO server at this path."""
+    declared = os.environ.get("STARLING_RUN_LOCAL_SERVERS", "").split(",")
+    return any(each and each.strip("/") == path.strip("/") for each in declared)
+
+
+def report_variables() -> None:
+    """Ends the process if it has loaded a setting that the node lacks."""
+    if names := variables.loaded():
+        exit_if_refused(_request({"variables": names}))
+
+
+def object_to(reason: str) -> None:
+    """Reports why the process would give wrong results. Ends it, unless that would interrupt a service."""
+    exit_if_refused(_request({"objection": reason}))
+
+
 def refuse_supervisor(_socketio: object) -> NoReturn:
     note_respawning_parent()
     refuse("this starling-worker needs `starling start` of 0.7.0 or later: upgrade Starling, and use that command")
 
 
 def place(server: Facts) -> Verdict:
+    report_variables()
     if reply := _request({"place": server._asdict()}):
         return Verdict(*reply.split(" ", 1))
     # The supervisor has ended. A server that could be a worker must not become a stock one, so its `listen` fails.

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from . import control
 from .wrapping import around
 
 _MAX_BYTES = 32 << 20
@@ -86,11 +87,12 @@ class EarlyOperations:
 def operations_of(server: object) -> EarlyOperations:
     """A forked child has its own, because each child would otherwise repeat those of the parent."""
     by_process: dict[int, EarlyOperations] = vars(server).setdefault(_ATTRIBUTE, {})
-    return by_process.get(os.getpid()) or by_process.setdefault(os.getpid(), EarlyOperations(_has_peers()))
+    pid = os.getpid()
+    return by_process.get(pid) or by_process.setdefault(pid, EarlyOperations(control.shares_with_peers()))
 
 
 def patch_managers(socketio: Any) -> None:
-    if not _has_peers():
+    if not control.shares_with_peers():
         return
     queues = (socketio.PubSubManager, socketio.async_pubsub_manager.AsyncPubSubManager)
     is_replaced = os.environ["STARLING_RUN_ADAPTER"] == "replace"
@@ -100,12 +102,6 @@ def patch_managers(socketio: Any) -> None:
         # In the other modes, every process still reads the queue.
         for kind in queues if is_replaced else ():
             _record(kind, method, lambda manager: not manager.write_only)
-
-
-def _has_peers() -> bool:
-    """Whether the clients of other processes may receive this one's operations through the nodes."""
-    has_others = "STARLING_RUN_CLUSTER" in os.environ or os.environ.get("STARLING_RUN_PROCESSES", "1") != "1"
-    return has_others and os.environ.get("STARLING_RUN_ADAPTER", "keep") != "keep"
 
 
 def _record(kind: type, method: str, concerns: Callable[[Any], bool]) -> None:

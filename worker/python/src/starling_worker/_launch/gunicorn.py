@@ -6,7 +6,7 @@ from importlib import import_module
 from types import SimpleNamespace
 from typing import Any
 
-from . import control, listeners
+from . import control, listeners, records
 from .listeners import Address, Reservation
 from .placement import GIVEN_SOCKET, TLS, UNIX, Front, placement
 from .wrapping import around, overridden
@@ -31,7 +31,7 @@ def patch(arbiter: Any) -> None:
     @around(import_module("gunicorn.workers.base").Worker, "init_process")
     def init_process(original: Any, worker: Any) -> None:
         global _worker
-        _worker = worker
+        _worker, records.processes = worker, worker.cfg.workers
         control.note_respawning_parent()
         if not _LOOP_WORKERS.intersection(kind.__module__ for kind in type(worker).__mro__):
             around(worker, "run")(_run)

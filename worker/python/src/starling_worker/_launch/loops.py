@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
-from . import gunicorn
+from . import gunicorn, records
 from .listeners import Address, Reservation
 from .placement import GIVEN_SOCKET, TLS, UNIX, Front, placement
 from .wrapping import around, overridden, too_old
@@ -26,6 +26,8 @@ _starting: ContextVar[Callable[[], Front] | None] = ContextVar("starling_startin
 def patch_uvicorn(uvicorn: Any) -> None:
     @around(uvicorn.Server, "startup")
     async def startup(original: Any, server: Any, *args: object, **named: object) -> None:
+        if hasattr(server.config, _RESERVED) and not server.config.should_reload:
+            records.processes = server.config.workers
         await _start(lambda: _uvicorn_front(server), original(server, *args, **named))
 
     @around(uvicorn.Server, "shutdown")

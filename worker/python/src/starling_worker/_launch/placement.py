@@ -226,6 +226,7 @@ class Placement:
             obstacle = obstacle or "several of its HTTP servers lead to Socket.IO"
         if not all(address.port for address in addresses):
             obstacle = obstacle or "its HTTP server listens on a random port"
+        sys.modules[_LINKER].check_side_servers(target.others)
         server = Facts.of(front.name, [address.port for address in addresses])
         verdict = control.place(server._replace(socket_io="visible", obstacle=obstacle, further=target.further))
         if verdict.kind != "worker":
@@ -311,6 +312,8 @@ class Placement:
             if taken or self._is_main():
                 control.report_stock(reason)
             else:
+                if linker:
+                    linker.check_side_servers([*records.servers])
                 print(f"Starling: process {os.getpid()} serves as a stock server, because {reason}", file=sys.stderr)
 
     def forget(self) -> None:

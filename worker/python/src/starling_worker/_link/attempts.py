@@ -2,7 +2,7 @@
 
 The links of an attempt stop before `HELLO`, so the one that is not chosen has no effect on its node.
 
-Invariant: only a stalled link gives way to a socket, because a new link closes the clients of the old one.
+Invariant: only a stalled link without clients gives way to a socket, because a new link closes those of the old one.
 """
 
 from collections.abc import Callable

@@ -70,7 +70,7 @@ class Backlog:
         """Follows the memory budget of the instance."""
         self._max_bytes = min(self._capacity, max_bytes)
 
-    def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool) -> None:
+    def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool, stamp: bytes = b"") -> None:
         """Operations before the first link concern no client."""
         self._last = position
         if shared:
@@ -80,6 +80,7 @@ class Backlog:
             return
         if visible:
             self._visible = position
+        self._recent += stamp
         self._recent += outgoing.resent(position)
         self._recent += frame
         if len(self._recent) >= _SEGMENT_BYTES:
@@ -106,12 +107,17 @@ class Backlog:
         if node not in self._receivers:
             self.unlinked(node)
 
-    def linked(self, node: object, dialed: Mark) -> tuple[Json, bytes]:
-        """Returns what a link must state in `HELLO`, and the frames that follow. It has those after `dialed` itself."""
+    def linked(self, node: object, dialed: Mark, stamp: bytes = b"") -> tuple[Json, bytes]:
+        """Returns what a link must state in `HELLO`, and the frames that follow. It has those after `dialed` itself.
+
+        `stamp` stands for the stamps of the dropped operations.
+        """
         confirmed, dropped = self._confirmed_by(node), min(self._dropped, dialed)
         self._receivers[node] = _Receiver(confirmed, math.inf)
         lost = dropped.visible if dropped.visible > confirmed.last else 0
         resent = b"".join(frames for frames, end in self._segments if confirmed.last < end.last <= dialed.last)
+        if dropped.last > confirmed.last:
+            resent = stamp + resent
         backlog: Json = {"after": max(confirmed.shared, dropped.shared), "lost": lost}
         if not lost:
             return backlog, resent

@@ -42,9 +42,9 @@ class CarriedLink(Link):
         return AVOID_TICKS + 1 if self._is_silent else self._home.quiet_ticks
 
     @property
-    def is_stalled(self) -> bool:
-        """Whether the home node reports that this link's node is silent."""
-        return self._is_silent and self.failure is None
+    def should_give_way(self) -> bool:
+        """Whether the home node reports that this link's node is silent, and a new link would close no client."""
+        return self._is_silent and self.failure is None and not self.has_had_clients
 
     def send(self, frame: bytes, hold: float = 0) -> None:
         """The home node decides how long a frame waits."""

@@ -55,7 +55,7 @@ class Connector:
         link = self._carrier.find(envelope.link) if self._carrier else None
         if link and not isinstance(envelope, FromOne):
             link.note(envelope)
-            if link.is_stalled and link.reached is not None and link not in self._probes:
+            if link.should_give_way and link.reached is not None and link not in self._probes:
                 self._probes[link] = Probe(link.address, link.reached, self._open_socket)
             elif isinstance(envelope, Ended) and envelope.cause == UNREACHABLE:
                 # Without UDP the nodes stop listing each other, but this one may still respond over TCP.
@@ -67,7 +67,7 @@ class Connector:
             attempt.tick()
         for link, probe in [*self._probes.items()]:
             probe.tick()
-            if not link.is_stalled:
+            if not link.should_give_way:
                 self._probes.pop(link).end()
             elif replacement := probe.advance():
                 del self._probes[link]

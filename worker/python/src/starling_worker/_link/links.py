@@ -26,6 +26,7 @@ from .fanout import Fanout
 from .interest import bucket_of
 from .link import Link, hold_seconds
 from .receipts import issue_receipt
+from .removals import Removals
 from .requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 
 log = logging.getLogger("starling_worker")
@@ -48,6 +49,7 @@ class Links:
         self._links: list[Link] = []
         self._fanout = Fanout([])
         self.rules = StorageRules()
+        self.removals = Removals()
         self._position = 0
         # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
         self._shared = 0
@@ -84,6 +86,7 @@ class Links:
             "pongs": self._options.recover,
             "probes": True,
             "interest": True,
+            "removals": True,
             "tolerant": True,
             "replay": True,
             "retain": True,
@@ -99,8 +102,8 @@ class Links:
             "partial": False,
             "profile": profile,
         }
-        dialed = self._backlog.seal()
-        link.backlog_for = lambda node: self._backlog.linked(node, dialed)
+        dialed, stamp = self._backlog.seal(), self.removals.whole_stamp()
+        link.backlog_for = lambda node: self._backlog.linked(node, dialed, stamp)
         link.greet(hello)
         self._links.append(link)
         self._fanout = Fanout(self._links)
@@ -123,6 +126,7 @@ class Links:
             link.allow_silence(limits["silence_ms"] / 1000)
             self._backlog.limit_to(limits["backlog_bytes"])
         self._members = {each["node"] for each in cluster["nodes"]}
+        link.shares_removals = link.orders_removals and len(self._members) > 1 and self.id not in cluster["own"]
         self._forget_rules()
         for node in self._members:
             self._backlog.listed(node)
@@ -216,7 +220,16 @@ class Links:
         link.send(outgoing.position(self._position) + frame)
         return self._position
 
+    def share_removal(self, link: Link, namespace: str, sid: str) -> None:
+        """Must follow a leave or a disconnect of an own socket, which another sender's event could overtake.
+
+        A leave of no rooms changes nothing, but the nodes announce it, and later events wait for it.
+        """
+        if link.shares_removals:
+            self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
+
     def send_park(self, frame: bytes) -> None:
+        """Sends an operation for all nodes that no connected client of another worker can miss."""
         self._shared = self._position = self._position + 1
         self._backlog.keep(self._position, frame, shared=True, visible=False)
         numbered = outgoing.position(self._position) + frame
@@ -235,7 +248,7 @@ class Links:
         request = self.requests.next_id()
         frame = outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
         self._position += 1
-        self._backlog.keep(self._position, frame, shared=False, visible=True)
+        self._backlog.keep(self._position, frame, shared=False, visible=True, stamp=self._stamp())
         # A node without a link receives the event later, so its clients may still acknowledge it.
         candidates = len(self._links) + self.is_behind()
 
@@ -324,8 +337,15 @@ class Links:
             log.warning(_UNLINKED)
         self._was_unlinked = is_unlinked
         self._shared = self._visible = self._position = self._position + 1
-        self._backlog.keep(self._position, frame, shared=True, visible=True)
+        self._backlog.keep(self._position, frame, shared=True, visible=True, stamp=self._stamp())
         return outgoing.position(self._position)
+
+    def _stamp(self) -> bytes:
+        """Makes each node apply the later frames after the removals that this worker can know. Returns that stamp."""
+        if stamp := self.removals.take_stamp():
+            for link in self.share(stamp):
+                link.send(stamp)
+        return stamp
 
     def _send_due_requests(self) -> None:
         while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):

@@ -20,8 +20,8 @@ class Losses:
         self._after = 0
 
     def add(self, run: bytes) -> None:
-        """Takes frames that each follow their `RESENT`."""
-        bodies = list(Splitter().feed(run))
+        """Takes frames that each follow their `RESENT`, with stamps between them."""
+        bodies = [body for body in Splitter().feed(run) if body[0] != outgoing.AFTER]
         for numbering, body in zip(bodies[::2], bodies[1::2], strict=True):
             for target in _targets(Reader(body)):
                 if target not in self._positions:

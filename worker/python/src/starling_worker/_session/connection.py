@@ -165,6 +165,8 @@ class Connection:
     """What HTTP middleware has changed in the request, if that can be saved."""
     environ_size: int = 0
     """The number of entries in the environ after the last connect handler."""
+    added_entries: frozenset[str] = frozenset()
+    """The names of those that event handlers have added, on this worker or an earlier one."""
     holds: Sequence[tuple[str, Hold]] = ()
     """The keys of `workers.route_by` that it has claimed, each with its namespace, or with "" for all."""
     last_handler: threading.Event | None = None

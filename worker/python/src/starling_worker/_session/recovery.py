@@ -66,6 +66,8 @@ class Recovery:
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
         connection.link.send((outgoing.join if joins else outgoing.leave)(connection.conn, socket.namespace, room))
+        if not joins:
+            self._links.share_removal(connection.link, socket.namespace, socket.sid)
         self.count_change(socket)
 
     def count_change(self, socket: Socket) -> None:

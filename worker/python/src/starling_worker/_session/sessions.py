@@ -60,7 +60,7 @@ class Sessions:
         if not is_saved(connection) or connection.closing or connection.released or connection.stand_in:
             return
         if connection.link.resumes and connection.environ_size:
-            self._report_additions(connection)
+            self._note_additions(connection)
         for socket in connection.sockets.values():
             if socket.admission is Admission.DONE and not socket.parked:
                 state = self.encode(socket)
@@ -86,6 +86,8 @@ class Sessions:
             saved["cookie"] = connection.cookie_session.digests
         if connection.additions is not None:
             saved["request"] = connection.additions
+        if connection.added_entries:
+            saved["entries"] = sorted(connection.added_entries)
         if socket.recoverable:
             saved["claim"] = socket.recoverable.claim
         if socket.identity:
@@ -109,6 +111,8 @@ class Sessions:
             if "flask" in saved:
                 environ.setdefault(flask_session.COPY, cookie.merge(saved["flask"], saved.get("cookie")))
         connection.sessions[frame.namespace] = saved.get("socketio", {})
+        if not frame.recovers:
+            connection.added_entries |= frozenset(saved.get("entries", ()))
         connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
         return claim
 
@@ -128,13 +132,18 @@ class Sessions:
         if not connection.sockets:
             self._server.environ.get(connection.eio_sid, {}).pop(flask_session.COPY, None)
 
-    def _report_additions(self, connection: Connection) -> None:
-        """Warns about entries that event handlers have put in the environ. Frameworks give theirs a dotted name."""
+    def has_entries(self, connection: Connection) -> bool:
+        """Whether the connect handler of a resumed socket has set again what event handlers had put in its environ."""
+        lost = connection.added_entries.difference(self._server.environ.get(connection.eio_sid, ()))
+        for name in sorted(lost - self._reported)[: _MAX_REPORTED - len(self._reported)]:
+            self._reported.add(name)
+            self._notices.once(f"environ[{name!r}] does not move, so its clients reconnect: keep it in the session")
+        return not lost
+
+    def _note_additions(self, connection: Connection) -> None:
+        """Finds the entries that event handlers have put in the environ. Frameworks give theirs a dotted name."""
         environ = self._server.environ.get(connection.eio_sid, {})
         if len(environ) <= connection.environ_size:
             return
-        names, connection.environ_size = list(environ)[connection.environ_size :], len(environ)
-        for name in map(str, names):
-            if "." not in name and name != flask_session.COPY and len(self._reported) < _MAX_REPORTED:
-                self._reported.add(name)
-                self._notices.once(f"environ[{name!r}] will not move to another worker: keep it in the session")
+        names, connection.environ_size = map(str, list(environ)[connection.environ_size :]), len(environ)
+        connection.added_entries |= {name for name in names if "." not in name and name != flask_session.COPY}

@@ -352,6 +352,8 @@ class Sockets:
             packet = packet_class(DISCONNECT, namespace=socket.namespace)
         self.recovery.refused(socket)
         connection.link.send_change(outgoing.write(connection.conn, encode(packet)))
+        if not is_pending:
+            self._links.share_removal(connection.link, socket.namespace, socket.sid)
 
     def _send_for_remote(self, sid: str, namespace: str, frame: Callable[[Target], bytes]) -> None:
         """A frame addresses another worker's socket by its room, so any other name would select a whole room."""

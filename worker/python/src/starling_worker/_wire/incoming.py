@@ -121,6 +121,11 @@ class Cause(NamedTuple):
     cause: str
 
 
+class Removals(NamedTuple):
+    latest: tuple[tuple[int, int], ...]
+    """The id of another sender, and the position of its last bulk operation."""
+
+
 class InterestChange(NamedTuple):
     added: tuple[int, ...]
     removed: tuple[int, ...]
@@ -188,7 +193,7 @@ ConnectionFrame = (
     Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
 )
 KeyFrame = Claim | Vacate | Grant
-LinkFrame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Probe
+LinkFrame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Probe | Removals
 Frame = LinkFrame | Envelope | KeyFrame | ConnectionFrame
 
 
@@ -230,6 +235,7 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     43: lambda r, _: Silence(r.u32(), bool(r.u8())),
     44: lambda r, _: Ended(r.u32(), r.u8(), r.text()),
     46: lambda _, __: Probe(),
+    50: lambda r, _: Removals(r.items(lambda: (r.u64(), r.u64()))),
 }
 
 # RELAYED, ADMITTED and DROPPED serve features that python-socketio does not have. PING only keeps the link alive.

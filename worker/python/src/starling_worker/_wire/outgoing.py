@@ -27,6 +27,8 @@ RECOVERABLE = 2
 SUBMIT = 4
 RESUBMIT = 8
 FOR_REPLAY = 16
+# The kind of a stamp.
+AFTER = 119
 _WITH_HOME = 2
 _ABORT = 1
 _QUIET = 1
@@ -107,9 +109,18 @@ def bulk_leave(to: Target, room: str) -> bytes:
     return frame(76, target(to), u8(0), texts([room]))
 
 
+def leave_nothing(to: Target, flags: int) -> bytes:
+    return frame(76, target(to), u8(flags), texts(()))
+
+
+def after(removals: Collection[tuple[int, int]]) -> bytes:
+    """A stamp. The pair of zeros distinguishes it from that of a carrier."""
+    return frame(AFTER, u32(len(removals) + 1), *(u64(sender) + u64(last) for sender, last in [(0, 0), *removals]))
+
+
 def notice(position: int, to: Target) -> bytes:
     """Names the target of a dropped operation, as a `BULK_LEAVE` of no rooms."""
-    return resent(position) + frame(76, target(to), u8(0), texts(()))
+    return resent(position) + leave_nothing(to, 0)
 
 
 def bulk_disconnect(to: Target) -> bytes:

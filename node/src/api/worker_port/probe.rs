@@ -1,0 +1,94 @@
+//! Finds out over TCP whether another instance with the cluster's secret runs at an address.
+//!
+//! Invariants:
+//! - The probe ends after the TLS handshake, so it sends no key.
+//! - This node's own port is no peer, under whichever address it is listed.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use ring::hmac;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::{verify_tls12_signature, verify_tls13_signature},
+};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsConnector;
+
+use super::{SIGNATURE_BYTES, tag_key};
+use crate::{config::HeldKey, files::tls_pair::provider};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A client for the worker ports of other instances.
+#[derive(Clone)]
+pub(crate) struct PeerProbe {
+    connector: TlsConnector,
+    own: CertificateDer<'static>,
+    /// The distance from the mesh's port to the worker port, which identical instances share.
+    port_offset: u16,
+}
+
+impl PeerProbe {
+    pub(super) fn new(keys: &[HeldKey; 2], own: CertificateDer<'static>, port_offset: u16) -> Result<PeerProbe, Error> {
+        let config = ClientConfig::builder_with_provider(Arc::new(provider()))
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Tags(keys.each_ref().map(tag_key))))
+            .with_no_client_auth();
+        Ok(PeerProbe { connector: Arc::new(config).into(), own, port_offset })
+    }
+
+    /// Whether a peer proves the secret at the worker port that belongs to this address of the `mesh`.
+    pub(crate) async fn finds_peer(&self, mesh: SocketAddr) -> bool {
+        let handshake = async {
+            let tcp = TcpStream::connect((mesh.ip(), mesh.port().wrapping_add(self.port_offset))).await?;
+            self.connector.connect(ServerName::from(mesh.ip()), tcp).await
+        };
+        let Ok(Ok(stream)) = timeout(TIMEOUT, handshake).await else { return false };
+        stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.contains(&self.own))
+    }
+}
+
+/// Accepts a certificate that ends in a tag of one of these keys.
+#[derive(Debug)]
+struct Tags([hmac::Key; 2]);
+
+impl ServerCertVerifier for Tags {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let (signed, tags) = certificate.split_last_chunk::<SIGNATURE_BYTES>().ok_or(CertificateError::BadEncoding)?;
+        let is_valid = |tag| self.0.iter().any(|key| hmac::verify(key, signed, tag).is_ok());
+        let has_secret = tags.chunks(SIGNATURE_BYTES / 2).any(is_valid);
+        has_secret.then(ServerCertVerified::assertion).ok_or_else(|| CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &provider().signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &provider().signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+}

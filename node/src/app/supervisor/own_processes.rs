@@ -1,0 +1,75 @@
+//! Finds an application that serves from several processes of its own without an adapter.
+//!
+//! If they shared their rooms, each would repeat what it emits from a message bus. If they did not, an application that
+//! expects shared rooms would be split. The operator must therefore choose.
+//!
+//! Invariants:
+//! - Only workers that can get clients at the same time count, and so no pool, job or successor.
+//! - Without that choice, several workers of one execution are isolated, as stock servers are.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::{
+    members::{Member, Members},
+    objections,
+    workers::until,
+};
+use crate::{config::NodeConfig, state::NodeState};
+
+const UNDECIDED: &str = "the application runs several processes without an adapter: pass --adapter keep if each emits \
+                         what it receives from your own message bus, or --adapter replace to share their rooms";
+/// How long the first child of a `cluster` waits for a second one.
+const SIBLING_TIME: Duration = Duration::from_secs(2);
+/// How long a predecessor has to leave, and an application to set its adapter.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// The same if the application has loaded the package of an adapter, and so may be waiting for its database.
+const ADAPTER_PATIENCE: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Whether the operator has requested nothing that decides whether processes share their rooms.
+pub(super) fn is_undecided(config: &NodeConfig) -> bool {
+    let stores = config.replay.stores() || !config.workers.history.is_empty();
+    let shares = stores || config.has_mesh() || config.bridge.redis.url.is_some();
+    !shares
+        && config
+            .launch
+            .as_ref()
+            .is_some_and(|it| it.adapter.is_none() && it.processes == 1 && !it.recover && !it.resume)
+}
+
+/// Checks a worker whose server, such as Gunicorn, is configured to run so many `processes`.
+pub(super) fn check(node: &NodeState, members: &Members, has_adapter: bool, processes: u32) -> Result<(), String> {
+    if processes > 1 && !has_adapter && is_undecided(&node.settings().config) {
+        return objections::raise(node, members, UNDECIDED);
+    }
+    Ok(())
+}
+
+/// Completes when the execution has been found to have several such processes.
+pub(super) async fn watch(node: &NodeState, members: &Members) {
+    while is_undecided(&node.settings().config) {
+        members.until(|all| all.values().filter(|member| member.lacks_adapter()).count() > 1).await;
+        let patience = if members.all().values().any(|it| it.expects_adapter) { ADAPTER_PATIENCE } else { PATIENCE };
+        if timeout(patience, until(|| servers(node, members) < 2)).await.is_err() {
+            return objections::raise(node, members, UNDECIDED).unwrap_or_else(|why| drop(members.site().refuse(why)));
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Completes when a child of a `cluster` may take clients, so that a refusal precedes the first of those.
+pub(super) async fn admit(node: &NodeState, members: &Members) {
+    if members.is_on_trial() {
+        let _ = timeout(SIBLING_TIME, members.until(|all| !all.values().any(Member::lacks_adapter))).await;
+    }
+    until(|| !members.is_on_trial() || servers(node, members) < 2).await;
+}
+
+/// The number of workers without an adapter that have clients, or are about to get some.
+fn servers(node: &NodeState, members: &Members) -> usize {
+    let (all, links) = (members.all(), node.workers.links());
+    let serving = links.iter().filter(|link| link.is_open() && link.is_serving() && !link.is_silent());
+    serving.filter(|link| all.get(&link.hello().id).is_some_and(Member::lacks_adapter)).count()
+}

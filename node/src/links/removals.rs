@@ -1,0 +1,177 @@
+//! Keeps an operation behind the [removals](crate::worker::causes) that its sender could know, on every kind of link.
+//!
+//! A node announces each removal to its workers before a client can react to it. A worker names those removals before
+//! its next operation, and resends them with it. A feed names those that its node has. A stored message that arrives
+//! without its marker has no stamp, so it waits for all the removals that the peers have.
+//!
+//! A node that lacks a named removal pauses the link. If the removal is overdue, the node *settles* it: it requests the
+//! operation from its peers, and closes the sockets that this would change. The other clients are then served again.
+//!
+//! Invariants:
+//! - No operation reaches a socket on which a removal that precedes it is outstanding.
+//! - Settling needs no link of a worker, so links that wait for each other all go on.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+
+use crate::{
+    logging::log_limit::warn_limited,
+    runtime::{
+        clock,
+        time::{sleep, timeout},
+    },
+    shard::{context::Context, workers::moves::audit},
+    worker::{
+        batch::WorkerMessage,
+        causes::{Cause, Stamp, Standing},
+        command::{Bulk, BulkAction, Change},
+        event::Event,
+        journal::{Effect, Entry},
+        link::Link,
+        tails::removals::Missed,
+    },
+};
+
+/// If no peer has listed the removals after this time, any socket may be concerned.
+const REQUESTS_MAX: Duration = Duration::from_secs(5);
+const REQUEST_PAUSE: Duration = Duration::from_millis(100);
+
+/// Sends a removal to the workers that can learn of its effects through this node.
+pub(super) fn announce(context: &Context, removal: Cause) {
+    let serves_foreign = context.settings().config.workers.route_by.is_some();
+    let is_concerned = |link: &&Arc<Link>| {
+        link.hello().removals && link.hello().source() != removal.0 && (serves_foreign || !link.is_foreign())
+    };
+    context.workers.links().iter().filter(is_concerned).for_each(|link| link.send(Event::Removals(&[removal])));
+}
+
+/// Sends the recent removals to a worker whose link has just been registered.
+pub(super) fn greet(context: &Context, link: &Link) {
+    let removals = context.workers.causes().removals(link.hello().source());
+    if link.hello().removals && !removals.is_empty() {
+        link.send(Event::Removals(&removals));
+    }
+}
+
+/// Compares this node's removals with those of its peers whenever a shard needs that. Never returns.
+pub(crate) async fn watch(context: &Context) {
+    loop {
+        context.workers.removal_check().wanted().await;
+        let began = clock::now();
+        await_named(context, audit::last_removals(context).await).await;
+        context.workers.removal_check().complete(began);
+        context.send_to_shards(|| WorkerMessage::Checked);
+    }
+}
+
+/// Completes when none of the removals that a peer has named is outstanding.
+pub(super) async fn await_named(context: &Context, mut removals: Stamp) {
+    let mut lag = Duration::ZERO;
+    retain_outstanding(context, &mut removals);
+    await_all(context, removals, &mut lag).await;
+}
+
+/// Keeps the removals that are outstanding on this node.
+pub(super) fn retain_outstanding(context: &Context, removals: &mut Stamp) {
+    let causes = context.workers.causes();
+    removals.retain(|&(source, position)| {
+        let Some(standing) = causes.standing(source).filter(|it| it.reached < position) else { return false };
+        let is_needless = !context.workers.is_complete()
+            || (standing.passed < position && absent_position(context, source).is_some_and(|at| at >= position));
+        if is_needless {
+            causes.settle((source, position));
+        }
+        !is_needless
+    });
+}
+
+/// Completes when none of these removals is outstanding. `lag` is how far the waiting link is behind.
+pub(super) async fn await_all(context: &Context, removals: Stamp, lag: &mut Duration) {
+    let causes = context.workers.causes();
+    for removal in removals {
+        let give_up = async {
+            causes.overdue(removal.0, lag).await;
+            settle(context, removal).await;
+        };
+        tokio::select! {
+            biased;
+            () = causes.reached(removal) => {}
+            () = give_up => {}
+        }
+    }
+}
+
+/// Closes the sockets that a sender's outstanding removals would change.
+async fn settle(context: &Context, (source, position): Cause) {
+    let causes = context.workers.causes();
+    let Some(Standing { has_linked, passed, reached, .. }) = causes.standing(source) else { return };
+    let absent = absent_position(context, source);
+    let (after, is_known) = (passed.max(reached).max(absent.unwrap_or(0)), has_linked || absent.is_some());
+    let missed = if after >= position {
+        Some((position, Vec::new()))
+    } else {
+        let request = request_missed(context, (source, position), after, is_known);
+        // A sender that neither this node nor a peer knows has ended before their time.
+        timeout(REQUESTS_MAX, request).await.ok().or((!is_known).then(|| (position, Vec::new())))
+    };
+    let upto = missed.as_ref().map_or(position, |(upto, _)| *upto);
+    let reached = causes.standing(source).map_or(reached, |standing| standing.reached);
+    let outstanding = missed.map(|(_, bulks)| {
+        let bulks = causes.unapplied(source).into_iter().chain(bulks).filter(|bulk| bulk.position > reached);
+        bulks.collect::<Arc<[_]>>()
+    });
+    if outstanding.as_ref().is_none_or(|bulks| !bulks.is_empty()) {
+        context.metrics.worker_removals_settled.inc();
+        warn_limited!(
+            sender = id_of(source),
+            "an instance's changes of rooms are late; closing the connections that they concern"
+        );
+        outstanding.iter().flat_map(|bulks| bulks.iter()).for_each(|bulk| prevent_recovery(context, bulk));
+        let link = context.workers.links().iter().find(|link| link.hello().source() == source).map(|link| link.id());
+        context.send_to_shards(|| WorkerMessage::Overdue(link, outstanding.clone()));
+    }
+    causes.settle((source, upto));
+}
+
+/// The removals after the position `after`, and the position up to which they are complete.
+async fn request_missed(context: &Context, removal: Cause, after: u64, is_known: bool) -> (u64, Vec<Arc<Bulk>>) {
+    let (sender, position) = (id_of(removal.0), removal.1);
+    loop {
+        let requests = context.live_peers().into_iter().map(|node| audit::removals(context, node, &sender, after));
+        let mut replies = FuturesUnordered::from_iter(requests);
+        let mut is_unknown = !is_known && !replies.is_empty();
+        while let Some(reply) = replies.next().await {
+            is_unknown &= matches!(reply, Ok(None));
+            if let Some(missed) = reply.ok().flatten().filter(|it| it.upto >= position).and_then(Missed::decode) {
+                return missed;
+            }
+        }
+        if is_unknown {
+            return (position, Vec::new());
+        }
+        sleep(REQUEST_PAUSE).await;
+    }
+}
+
+/// Keeps this node's journal from recovering a session that a removal selects, because the journal lacks that removal.
+fn prevent_recovery(context: &Context, Bulk { target, action, .. }: &Bulk) {
+    let journal = context.workers.journal();
+    let rooms = match action {
+        BulkAction::Membership(Change::Leave(rooms)) if target.rooms.is_empty() => rooms,
+        BulkAction::Membership(_) | BulkAction::Disconnect { .. } => &target.rooms,
+    };
+    if journal.is_enabled() && !target.local {
+        journal.append(&target.namespace, Entry::new(rooms, &[], Effect::Broadcast(Bytes::new())));
+    }
+}
+
+/// How far this node is in a sender without a link. A node that has started later has the position of its peers.
+fn absent_position(context: &Context, source: u64) -> Option<u64> {
+    context.workers.continuity().position_of(&id_of(source))
+}
+
+fn id_of(source: u64) -> String {
+    String::from_utf8_lossy(&source.to_be_bytes()).into_owned()
+}

@@ -1,0 +1,99 @@
+//! The last removals of one sender. They outlast its other operations, so a peer can list them after a burst too.
+//!
+//! Invariant: the record has every removal after its start.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    formats::base64_bytes,
+    worker::{
+        command::{Bulk, Command},
+        decode::decode,
+        resend,
+    },
+};
+
+const BYTES_MAX: usize = 256 << 10;
+
+/// The removals that a peer lacks.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Missed {
+    /// They are complete up to this position.
+    pub(crate) upto: u64,
+    #[serde(with = "base64_bytes")]
+    frames: Bytes,
+}
+
+impl Missed {
+    /// Returns `upto` with the removals, unless those are malformed.
+    pub(crate) fn decode(mut self) -> Option<(u64, Vec<Arc<Bulk>>)> {
+        let mut bulks = Vec::new();
+        while let Some(numbering) = decode(&mut self.frames).ok()? {
+            let (Command::Resent(position), Command::Bulk(bulk)) = (numbering, decode(&mut self.frames).ok()??) else {
+                return None;
+            };
+            bulks.push(Arc::new(Bulk { position, ..bulk }));
+        }
+        Some((self.upto, bulks))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    start: u64,
+    /// The position and the frames of each removal, oldest first.
+    removals: VecDeque<(u64, Vec<u8>)>,
+    bytes: usize,
+}
+
+impl Record {
+    /// A record of the removals that follow a position.
+    pub(super) fn after(start: u64) -> Record {
+        Record { start, ..Record::default() }
+    }
+
+    pub(super) fn push(&mut self, position: u64, command: &Command) {
+        let mut frames = Vec::new();
+        resend::encode(position, command, &mut frames);
+        self.bytes += frames.len();
+        self.removals.push_back((position, frames));
+        while self.bytes > BYTES_MAX
+            && let Some((position, frames)) = self.removals.pop_front()
+        {
+            (self.start, self.bytes) = (position, self.bytes - frames.len());
+        }
+    }
+
+    /// For a peer that has the operations up to `after`. This node has those up to `upto`.
+    pub(super) fn since(&self, after: u64, upto: u64) -> Missed {
+        if after < self.start {
+            return Missed { upto: after, frames: Bytes::new() };
+        }
+        let later = self.removals.iter().filter(|(position, _)| *position > after);
+        Missed { upto, frames: later.flat_map(|(_, frames)| frames.iter().copied()).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::worker::command::{BulkAction, Target};
+
+    #[test]
+    fn a_full_record_lists_the_removals_only_for_a_peer_that_has_the_dropped_ones() {
+        let (mut record, rooms) = (Record::default(), vec!["r".repeat(BYTES_MAX / 4).into()]);
+        for position in 1..=5 {
+            let target = Target { namespace: "/".into(), rooms: rooms.clone(), ..Target::default() };
+            let action = BulkAction::Disconnect { close: false };
+            record.push(position, &Command::Bulk(Bulk { target, action, position }));
+        }
+        let listed = |after| {
+            let (upto, bulks) = record.since(after, 9).decode().unwrap();
+            (upto, Vec::from_iter(bulks.iter().map(|bulk| bulk.position)))
+        };
+        assert_eq!([1, 2, 4].map(listed), [(1, vec![]), (9, vec![3, 4, 5]), (9, vec![5])]);
+    }
+}

@@ -1,0 +1,82 @@
+// A cut or a long pause of one instance, which many programs share, and what their users may read during it.
+//
+// The stock servers take the same turns one by one and without the fault, because Redis gives them one order anyway.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { INSTANCES } from "./values.mjs";
+
+/**
+ * @typedef {import("./generate.mjs").Program} Program
+ * @typedef {import("./generate.mjs").Step} Step
+ * @typedef {{ kind: "cut" | "split" | "pause", instance: number, ms: number }} Fault A `split` cuts it off only from the next instance.
+ * @typedef {{ users: { rooms: string[], reason?: string, events: unknown[][] }[] }} Observation
+ */
+
+/** A longer fault can end a link, and so the connections that it carries to another instance's process. */
+const LINK_OUTLASTS_MS = 2500;
+
+/** One fault on one deployment. It begins when all programs are ready for it. */
+export class Outage {
+  /** For each turn of the instance that a `split` does not concern, the time until its effects have reached all. @type {number[]} */
+  delays = [];
+  #missing;
+  #begin = () => {};
+
+  /** @param {import("./deployment.mjs").Deployment} deployment @param {Fault} fault @param {number} programs */
+  constructor(deployment, fault, programs) {
+    this.fault = fault;
+    this.#missing = programs;
+    this.begun = new Promise((resolve) => (this.#begin = resolve)).then(() => deployment.disturb(fault));
+    this.ended = this.begun.then((end) => sleep(fault.ms).then(end));
+  }
+
+  /** Resolves when a program may begin its turns. The programs begin one after another, in the first half of the fault. */
+  async join() {
+    const place = --this.#missing;
+    if (place === 0) this.#begin();
+    await this.begun;
+    await sleep((place * 61) % (this.fault.ms / 2));
+  }
+}
+
+/** Assigns each turn to an instance that runs, and drops the turns of the other one's own users. @param {Program} program @param {Fault} fault @returns {Program} */
+export function around({ users, steps }, fault) {
+  const instanceOf = (/** @type {Step} */ turn, /** @type {number} */ n) =>
+    turn.user === undefined ? (fault.instance + 1 + ((n + turn.shift) % 2)) % INSTANCES : users[turn.user].instance;
+  const turns = steps.map((turn, n) => ({ ...turn, instance: instanceOf(turn, n) })).filter(({ instance }) => instance !== fault.instance);
+  const numbered = (/** @type {Step} */ turn, /** @type {number} */ n) => (turn.operation.op === "emit" ? { ...turn.operation, event: "event", args: [n + 1] } : turn.operation);
+  return { users, steps: turns.map((turn, n) => ({ ...turn, operation: numbered(turn, n) })) };
+}
+
+/** @param {Observation["users"][number]} user */
+const readBy = ({ events }) => events.filter(([name]) => name === "event").map(([, turn]) => turn);
+
+/**
+ * Describes what is wrong for one user, if anything is.
+ * @param {Observation["users"]} stock its states on the stock servers: at first, and after each turn
+ * @param {Observation["users"][number]} actual its state after the fault
+ * @param {boolean} mayBeLost whether the fault may disconnect it even if no turn changes it
+ */
+export function faultOf(stock, actual, mayBeLost) {
+  const [allowed, read, last] = [stock.flatMap(readBy), readBy(actual), stock.at(-1)];
+  const stateOf = (/** @type {typeof actual} */ { rooms, reason }) => JSON.stringify(reason ? "disconnected" : rooms);
+  const lastChange = stock.findLastIndex((state, turn) => turn > 0 && stateOf(state) !== stateOf(stock[turn - 1]));
+  if (read.some((turn) => !allowed.includes(turn)) || new Set(read).size < read.length) return `has read the turns [${read}], and may read [${allowed}]`;
+  // A late removal closes the connections that it would change.
+  if (actual.reason) return lastChange > 0 || mayBeLost ? undefined : `is not concerned, and was disconnected: ${actual.reason}`;
+  if (stateOf(actual) !== stateOf(last)) return `has the rooms ${stateOf(actual)} instead of ${stateOf(last)}`;
+  // A removal can overtake an earlier event of another instance.
+  const missed = allowed.filter((turn) => turn > lastChange && !read.includes(turn));
+  return missed.length > 0 ? `has missed the turns [${missed}]` : undefined;
+}
+
+/**
+ * Whether a user whose process is on another instance may be disconnected although its rooms stay the same: its link
+ * can end, and a needless leave by its own process counts as a removal.
+ * @param {Program} program @param {Fault} fault @param {number} user @param {number} node the instance of its connection
+ */
+export function mayLoseRemote({ users, steps }, fault, user, node) {
+  const { instance } = users[user];
+  const leaves = steps.some((turn) => turn.instance === instance && (turn.user ?? turn.operation.sid?.is) === user);
+  return instance !== node && (leaves || (fault.ms > LINK_OUTLASTS_MS && [instance, node].includes(fault.instance)));
+}

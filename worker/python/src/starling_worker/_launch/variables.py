@@ -1,0 +1,29 @@
+"""Finds the `STARLING_` variables that the application has loaded itself, and that the node therefore does not get."""
+
+import os
+import re
+from typing import Any
+
+from .wrapping import around
+
+_NAME = re.compile("STARLING_(?!RUN)", re.IGNORECASE)
+
+_in_files: set[str] = set()
+
+
+def patch_dotenv(main: Any) -> None:
+    """pydantic-settings and `dotenv_values` read a file without changing the environment."""
+
+    @around(main.DotEnv, "dict")
+    def read(original: Any, /, *args: object, **named: object) -> object:
+        values = original(*args, **named)
+        _in_files.update(name for name, value in values.items() if value and _NAME.match(name))
+        return values
+
+
+def loaded() -> list[str]:
+    """Only names, because the values can be secrets."""
+    if (given := os.environ.get("STARLING_RUN_VARIABLES")) is None:
+        return []
+    names = {name for name, value in dict(os.environ).items() if value and _NAME.match(name)}
+    return sorted((names | _in_files).difference(given.split(",")))

@@ -1,0 +1,53 @@
+"""The bulk operations of other senders that the nodes have announced, and the stamps that name them.
+
+Invariant: a stamp names only what was announced before its operation was issued, so no two stamps wait for each other.
+"""
+
+import time
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from .._wire import outgoing
+
+# The nodes name a removal for as long.
+_NAMED_SECONDS = 600
+_MAX_SENDERS = 1024
+
+
+class _Removal(NamedTuple):
+    position: int
+    version: int
+    noted_at: float
+
+
+class Removals:
+    def __init__(self) -> None:
+        # The last removal of each sender, oldest first.
+        self._latest: dict[int, _Removal] = {}
+        self._version = 0
+        self._stamped = 0
+
+    def note(self, removals: Iterable[tuple[int, int]]) -> None:
+        for sender, position in removals:
+            if sender in self._latest and position <= self._latest[sender].position:
+                continue
+            self._version += 1
+            self._latest.pop(sender, None)
+            self._latest[sender] = _Removal(position, self._version, time.monotonic())
+            if len(self._latest) > _MAX_SENDERS:
+                del self._latest[next(iter(self._latest))]
+
+    def take_stamp(self) -> bytes:
+        """The stamp that the next operation needs. It is empty if nothing is new."""
+        stamped, self._stamped = self._stamped, self._version
+        return self._since(stamped) if stamped < self._version else b""
+
+    def whole_stamp(self) -> bytes:
+        """The stamp that stands for all earlier ones, for a new link."""
+        oldest = time.monotonic() - _NAMED_SECONDS
+        self._latest = {sender: each for sender, each in self._latest.items() if each.noted_at >= oldest}
+        return self._since(0)
+
+    def _since(self, version: int) -> bytes:
+        newer = [(sender, each.position) for sender, each in self._latest.items() if each.version > version]
+        return outgoing.after(newer) if newer else b""
