@@ -17,11 +17,12 @@ use std::{
     net::UdpSocket,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Wake, Waker},
     time::Instant,
 };
 
+use parking_lot::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
@@ -53,7 +54,7 @@ pub(crate) fn run_woken<T>(budget: Budget, work: impl FnOnce() -> T) -> T {
     let result = work();
     let mut polled = SmallVec::<_, { SENDING.polls }>::new();
     while let Some(task) = WOKEN.with_borrow_mut(|woken| woken.as_mut()?.pop_front()) {
-        let poll = || task.future.try_lock().is_ok_and(|mut future| task.poll(&mut future).is_pending());
+        let poll = || task.future.try_lock().is_some_and(|mut future| task.poll(&mut future).is_pending());
         let earlier_polls = polled.iter().filter(|earlier| **earlier == Arc::as_ptr(&task)).count();
         let may_poll = polled.len() < budget.polls && earlier_polls < budget.polls_per_task;
         if may_poll && catch_unwind(AssertUnwindSafe(poll)).unwrap_or(false) {
@@ -102,14 +103,14 @@ impl Future for InlineTask {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        lock(&self.0.host).clone_from(cx.waker());
-        self.0.poll(&mut lock(&self.0.future))
+        self.0.host.lock().clone_from(cx.waker());
+        self.0.poll(&mut self.0.future.lock())
     }
 }
 
 impl Drop for InlineTask {
     fn drop(&mut self) {
-        lock(&self.0.future).take();
+        self.0.future.lock().take();
     }
 }
 
@@ -124,7 +125,7 @@ impl DeferredWaker {
 
     /// The waker to register in place of `waker`.
     pub(crate) fn wrap(&self, waker: &Waker) -> Waker {
-        lock(&self.0.host).clone_from(waker);
+        self.0.host.lock().clone_from(waker);
         self.0.clone().into()
     }
 }
@@ -146,7 +147,7 @@ impl Shared {
 
     fn wake_host(&self) {
         // The woken thread may run at once, and would block on the lock when it registers again.
-        let host = lock(&self.host).clone();
+        let host = self.host.lock().clone();
         host.wake();
     }
 }
@@ -158,11 +159,6 @@ impl Wake for Shared {
             self.wake_host();
         }
     }
-}
-
-/// Locks even a poisoned mutex: each change is a single assignment, and a task that has panicked counts as completed.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The runtime for quinn. Its tasks are inline tasks, and its timers belong to the mesh thread wherever they are made.
@@ -257,7 +253,7 @@ mod tests {
     #[test]
     fn a_task_that_another_thread_is_polling_goes_to_its_host() {
         let adder = Adder::start();
-        let _polling = lock(&adder.task.0.future);
+        let _polling = adder.task.0.future.lock();
         run_woken(SENDING, || adder.numbers.send(1).unwrap());
         assert_eq!(adder.sum_and_wakeups(), (0, 1));
     }

@@ -19,13 +19,11 @@ mod fragments;
 use std::{
     collections::VecDeque,
     future::Future,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
 use tokio::sync::Notify;
 
@@ -127,7 +125,7 @@ impl Lane {
         if frame.len() > MAX_MESSAGE {
             return Err(SendError::TooLarge);
         }
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let is_fragmented = frame.len() > MAX_FRAME;
         if queue.bytes >= limit || (is_fragmented && queue.fragment_bytes >= fragment_limit) {
             self.refused.fetch_add(1, Relaxed);
@@ -151,7 +149,7 @@ impl Lane {
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        let queue = self.lock();
+        let queue = self.queue.lock();
         queue.bytes + queue.fragment_bytes
     }
 
@@ -164,7 +162,7 @@ impl Lane {
     fn take(&self) -> Option<Batch> {
         let mut pieces = Vec::new();
         let mut bytes = 0;
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         while bytes < BATCH
             && let Some(piece) = queue.pieces.pop_front()
         {
@@ -179,16 +177,11 @@ impl Lane {
     }
 
     fn written(&self, batch: &Batch) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.bytes -= batch.bytes;
         queue.fragment_bytes -= batch.fragment_bytes;
         drop(queue);
         self.sent.add(batch.frames, batch.bytes + batch.fragment_bytes);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        // A poisoned lock is safe to use: each change is a single push or pop with its byte count.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -53,6 +53,7 @@ mod stream;
 mod stream_limit;
 mod tls;
 mod udp;
+pub mod verifier;
 mod view;
 mod windows;
 

@@ -11,11 +11,12 @@
 mod budget;
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use bytes::{BufMut, Bytes};
+use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -218,7 +219,7 @@ impl Pipe {
     /// The peer dropped the pipe, or the link was lost.
     pub async fn took(&self, bytes: usize) -> Result<(), PipeError> {
         let consumed = {
-            let mut taken = self.unacked();
+            let mut taken = self.unacked.lock();
             taken.consumed += bytes;
             if taken.consumed < FREE || self.finished.load(Relaxed) {
                 return Ok(());
@@ -243,14 +244,9 @@ impl Pipe {
 
     /// Counts received bytes, and returns `false` if there are none or they exceed the window.
     fn count_received(&self, bytes: usize) -> bool {
-        let mut taken = self.unacked();
+        let mut taken = self.unacked.lock();
         taken.received += bytes;
         bytes > 0 && taken.received <= WINDOW
-    }
-
-    fn unacked(&self) -> MutexGuard<'_, Unacked> {
-        // A poisoned lock is safe to use: no update of the two counters can panic halfway.
-        self.unacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn malformed(&self) -> PipeError {

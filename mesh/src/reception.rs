@@ -14,7 +14,7 @@ use std::{
     io,
     net::UdpSocket,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Weak,
         atomic::{
             AtomicBool, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
@@ -24,16 +24,14 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    clock,
-    inline::{self, lock},
-};
+use crate::{clock, inline};
 
 /// How often the mesh thread checks a socket that it has lent.
 const PERIOD: Duration = Duration::from_millis(10);
@@ -84,7 +82,7 @@ impl Reception {
         batch: usize,
         mut read: impl FnMut() -> io::Result<usize>,
     ) -> Poll<usize> {
-        lock(&self.endpoint).clone_from(cx.waker());
+        self.endpoint.lock().clone_from(cx.waker());
         while self.is_readable.swap(false, SeqCst) {
             match read() {
                 Ok(count) => {
@@ -112,7 +110,7 @@ impl Reception {
     /// Releases the socket for good.
     pub(crate) fn close(&self) {
         self.closed.cancel();
-        lock(&self.registration).take();
+        self.registration.lock().take();
     }
 
     async fn receive_or_lend(&self) {
@@ -162,7 +160,7 @@ impl Reception {
     /// Registers the socket with the current thread's runtime instead of the previous holder's. Packets that are
     /// already waiting are reported to the new holder.
     fn hold(&self, id: usize) {
-        let mut registration = lock(&self.registration);
+        let mut registration = self.registration.lock();
         // Checked under the lock, so that no receiver takes the socket after the mesh thread has taken it back.
         if self.holder.load(Relaxed) == id || (id != MESH_THREAD && !self.is_lent.load(Relaxed)) {
             return;
@@ -182,7 +180,7 @@ impl Reception {
     /// Whether packets have arrived since the last `Ready`. `None` unless `id` is the holder.
     fn poll_packets(&self, id: usize, cx: &mut Context<'_>) -> Option<Poll<()>> {
         let is_holder = || self.holder.load(Relaxed) == id;
-        let registration = is_holder().then(|| lock(&self.registration)).filter(|_| is_holder())?;
+        let registration = is_holder().then(|| self.registration.lock()).filter(|_| is_holder())?;
         match registration.as_ref()?.poll_read_ready(cx) {
             Poll::Ready(Ok(mut ready)) => ready.clear_ready(),
             // An error means that the runtime has stopped.
@@ -198,7 +196,7 @@ impl Reception {
 
     fn wake_endpoint(&self) {
         self.is_readable.store(true, SeqCst);
-        lock(&self.endpoint).wake_by_ref();
+        self.endpoint.lock().wake_by_ref();
     }
 }
 

@@ -19,10 +19,9 @@ use rcgen::{
     PKCS_ED25519, SerialNumber,
 };
 use rustls::{
-    DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme,
+    DistinguishedName, RootCertStore, SignatureScheme,
     client::{
-        ResolvesClientCert, WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        ResolvesClientCert, WebPkiServerVerifier, danger::ServerCertVerifier as _,
         verify_server_cert_signed_by_trust_anchor,
     },
     crypto::WebPkiSupportedAlgorithms,
@@ -32,7 +31,10 @@ use rustls::{
     version::TLS13,
 };
 
-use crate::{ClusterKey, ClusterKeys, NodeId};
+use crate::{
+    ClusterKey, ClusterKeys, NodeId,
+    verifier::{CertificateRule, Verifier},
+};
 
 /// The ALPN protocol name. A peer with a different one fails the handshake.
 const ALPN: &[u8] = b"starling-mesh/1";
@@ -101,7 +103,7 @@ pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, Box<dyn
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(HintingVerifier { verifier, names }))
+        .with_custom_certificate_verifier(Arc::new(Verifier(Authorities { verifier, names }, algorithms)))
         .with_client_cert_resolver(leaves);
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.enable_early_data = false;
@@ -146,46 +148,23 @@ impl ResolvesClientCert for Leaves {
 /// Standard server verification that also advertises the accepted authorities, so the server can pick a matching
 /// certificate.
 #[derive(Debug)]
-struct HintingVerifier {
+struct Authorities {
     verifier: Arc<WebPkiServerVerifier>,
     names: Vec<DistinguishedName>,
 }
 
-impl ServerCertVerifier for HintingVerifier {
-    fn verify_server_cert(
+impl CertificateRule for Authorities {
+    fn check(
         &self,
         leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
+        chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        self.verifier.verify_server_cert(leaf, intermediates, name, ocsp, now)
+    ) -> Result<(), rustls::Error> {
+        self.verifier.verify_server_cert(leaf, chain, name, &[], now).map(drop)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.verifier.verify_tls12_signature(message, leaf, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.verifier.verify_tls13_signature(message, leaf, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier.supported_verify_schemes()
-    }
-
-    fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
+    fn hints(&self) -> Option<&[DistinguishedName]> {
         Some(&self.names)
     }
 }

@@ -3,8 +3,7 @@
 //! The four lanes can fill [`LANE_WINDOWS`]: at the receiver when no lane is ready, and at the sender when the path is
 //! slow. [`CONNECTION_WINDOW`] and [`SEND_WINDOW`] are both larger, so a request always has room.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 
 use crate::{LANES, pipe};
@@ -60,7 +59,7 @@ impl Windows {
     }
 
     fn reserve(&self, wanted: Reserved) {
-        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reserved = self.reserved.lock();
         let needed = Reserved {
             streams: reserved.streams.max(wanted.streams),
             further_pipes: reserved.further_pipes.max(wanted.further_pipes),

@@ -24,16 +24,12 @@ mod start;
 mod supervisor;
 mod worker_tasks;
 
-use std::{
-    any::Any,
-    sync::{Arc, Mutex, PoisonError},
-    thread::JoinHandle,
-    time::Duration,
-};
+use std::{any::Any, sync::Arc, thread::JoinHandle, time::Duration};
 
 use anyhow::Context as _;
 use futures_util::future::OptionFuture;
 use mesh::RunError;
+use parking_lot::Mutex;
 use tokio::{
     net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
@@ -203,7 +199,7 @@ async fn stop_waiting(context: &Context, node: Node) -> anyhow::Result<()> {
         mesh.leave().await;
     }
     node.end.mesh.cancel();
-    abort_startup(context, node).await?;
+    abort_startup(context, node)?;
     tracing::info!("stopped");
     Ok(())
 }
@@ -247,7 +243,7 @@ async fn heartbeat(context: &Context) {
 /// Returns the callback that samples metrics before each scrape.
 fn refresh(context: Arc<Context>) -> Arc<dyn Fn() + Send + Sync> {
     let sampler = Mutex::new(Sampler::default());
-    Arc::new(move || sampler.lock().unwrap_or_else(PoisonError::into_inner).sample(&context))
+    Arc::new(move || sampler.lock().sample(&context))
 }
 
 async fn serve_admin(context: &Arc<Context>, services: &Services, listener: TcpListener, workers: Option<WorkerPort>) {

@@ -14,13 +14,14 @@ pub(crate) mod identity;
 use std::{
     borrow::Cow,
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
 use arc_swap::ArcSwap;
 use http::{HeaderName, header};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::{
     auth::{
@@ -291,11 +292,11 @@ impl Authenticator {
     }
 
     pub(crate) fn revoked(&self) -> RwLockReadGuard<'_, Revoked> {
-        self.revoked.read().unwrap_or_else(PoisonError::into_inner)
+        self.revoked.read()
     }
 
     pub(crate) fn revoked_mut(&self) -> RwLockWriteGuard<'_, Revoked> {
-        self.revoked.write().unwrap_or_else(PoisonError::into_inner)
+        self.revoked.write()
     }
 
     fn identity(&self, claims: Claims, now_ms: u64) -> Result<Identity, BadToken> {

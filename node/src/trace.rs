@@ -12,7 +12,7 @@ mod record;
 mod since;
 mod viewers;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 use self::record::Record;
 pub(crate) use self::{
@@ -41,7 +41,7 @@ impl Trace {
         let Subject { socket, user, address, .. } = note.subject;
         let (address, cause) = (address.map(tracing::field::display), note.cause.map(|(_, cause)| cause));
         tracing::debug!(kind = ?note.kind, socket, user, address, cause, "{}", note.text);
-        lock(&self.record).append(time_us, &note);
+        self.record.lock().append(time_us, &note);
         self.viewers.show(time_us, &note);
     }
 
@@ -53,24 +53,20 @@ impl Trace {
     /// Records a join or a leave, for searches by room. A live trace gets it from the connection's probe.
     pub(crate) fn add_membership(&self, note: Note<'_>) {
         let (note, time_us) = (note.shortened(), clock::wall_us());
-        lock(&self.record).append(time_us, &note);
+        self.record.lock().append(time_us, &note);
     }
 
     /// Reads the whole record, which takes milliseconds.
     pub(crate) fn search(&self, search: &Search) -> Excerpt {
-        let snapshot = lock(&self.record).clone();
+        let snapshot = self.record.lock().clone();
         snapshot.search(search)
     }
 
     pub(crate) fn record_bytes(&self) -> usize {
-        lock(&self.record).bytes()
+        self.record.lock().bytes()
     }
 
     pub(crate) fn viewers(&self) -> &Viewers {
         &self.viewers
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,12 @@
 //! Invariants: the caller removes a process before it waits for it, so no signal can reach a reused process id; a
 //! process is never left suspended. The cycle has its own thread, because parsing a large reply blocks the runtime.
 
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 const PERIOD: Duration = Duration::from_millis(100);
@@ -28,21 +29,21 @@ impl Throttle {
         let (processes, running) = (self.processes.clone(), PERIOD.mul_f64(share));
         let thread = std::thread::spawn(move || {
             while receiver.recv_timeout(running) == Err(RecvTimeoutError::Timeout) {
-                send(&lock(&processes), Signal::STOP);
+                send(&processes.lock(), Signal::STOP);
                 std::thread::sleep(PERIOD.saturating_sub(running));
-                send(&lock(&processes), Signal::CONT);
+                send(&processes.lock(), Signal::CONT);
             }
         });
         self.thread = Some((sender, thread));
     }
 
     pub(super) fn add(&self, pid: Pid) {
-        lock(&self.processes).push(pid);
+        self.processes.lock().push(pid);
     }
 
     /// Forgets a process that has exited.
     pub(super) fn remove(&self, pid: Pid) {
-        lock(&self.processes).retain(|other| *other != pid);
+        self.processes.lock().retain(|other| *other != pid);
     }
 }
 
@@ -54,10 +55,6 @@ impl Drop for Throttle {
             let _ = thread.join();
         }
     }
-}
-
-fn lock(processes: &Mutex<Vec<Pid>>) -> MutexGuard<'_, Vec<Pid>> {
-    processes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn send(processes: &[Pid], signal: Signal) {

@@ -3,8 +3,9 @@
 //! A pipe *owes* bytes from just before it writes them until the peer acknowledges them. Whatever a pipe owes beyond
 //! [`FREE`] is reserved from the budget of its use. A dropped pipe releases its reservation.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{FREE, PipeUse, WINDOW};
@@ -83,13 +84,13 @@ impl Account {
 
     /// Waits until the window and the budget allow `bytes` more in flight, then counts them.
     pub(super) async fn reserve(&self, bytes: usize) {
-        while self.debt().owed + bytes > WINDOW {
+        while self.debt.lock().owed + bytes > WINDOW {
             self.acknowledged.notified().await;
         }
-        let more = self.debt().lacking(bytes);
+        let more = self.debt.lock().lacking(bytes);
         // Acquiring cannot fail, because the semaphore is never closed.
         let permit = self.budget.clone().acquire_many_owned(more).await.ok();
-        let mut debt = self.debt();
+        let mut debt = self.debt.lock();
         debt.owed += bytes;
         match (&mut debt.held, permit) {
             (Some(held), Some(permit)) => held.merge(permit),
@@ -105,7 +106,7 @@ impl Account {
         else {
             return false;
         };
-        let mut debt = self.debt();
+        let mut debt = self.debt.lock();
         if bytes == 0 || bytes > debt.owed {
             return false;
         }
@@ -114,11 +115,6 @@ impl Account {
         drop(debt);
         self.acknowledged.notify_one();
         true
-    }
-
-    fn debt(&self) -> MutexGuard<'_, Debt> {
-        // A poisoned lock is safe to use: no update of the state can panic halfway.
-        self.debt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

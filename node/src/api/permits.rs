@@ -7,11 +7,12 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The open connections of the admin port, up to a fixed number.
@@ -49,7 +50,7 @@ impl ConnectionTable {
 
     /// Acquires a permit, evicting the longest idle connection if necessary. `None` if all connections are busy.
     pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionPermit> {
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         if connections.len() >= self.size {
             let idle = connections.iter().filter(|(_, activity)| activity.open.load(Ordering::Acquire) == 0);
             let (oldest, activity) = idle.min_by_key(|(_, activity)| activity.idle_since.load(Ordering::Relaxed))?;
@@ -67,10 +68,6 @@ impl ConnectionTable {
 
     fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::Relaxed)
-    }
-
-    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Activity>>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -95,7 +92,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.table.connections().remove(&self.number);
+        self.table.connections.lock().remove(&self.number);
     }
 }
 

@@ -15,11 +15,9 @@
 mod poller;
 mod view;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{json, value::to_raw_value};
 use tokio::sync::Notify;
@@ -156,7 +154,7 @@ impl AdminUi {
                 tracing::error!(%error, event, "could not send an event to the Admin UI");
             }
         }
-        self.visits.new_sockets.lock().unwrap_or_else(PoisonError::into_inner).push(socket.id().to_owned());
+        self.visits.new_sockets.lock().push(socket.id().to_owned());
         self.visits.refresh.notify_one();
     }
 }

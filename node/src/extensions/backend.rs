@@ -20,7 +20,7 @@ mod secret;
 pub(crate) mod socket_backup;
 mod webhooks;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 pub(crate) use self::{failure::Failure, reply::HookReply, webhooks::Webhooks};
 use crate::{
@@ -35,6 +35,7 @@ use crate::{
 use breaker::{Breaker, CallPermit, State};
 use budget::Budget;
 use client::BackendClient;
+use parking_lot::Mutex;
 
 /// Added to the size limit of a hook reply. The rest of the limit is twice `socketio.max_payload`, to allow for base64
 /// or for an event plus its acknowledgement.
@@ -169,7 +170,7 @@ impl Backend {
 
     /// Runs `with` on the circuit breaker, then updates the breaker's gauge.
     fn with_breaker<T>(&self, with: impl FnOnce(&mut Breaker) -> T) -> T {
-        let mut breaker = self.breaker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut breaker = self.breaker.lock();
         let result = with(&mut breaker);
         self.sender.metrics.backend_breaker.set(match breaker.state() {
             State::Closed => 0,

@@ -6,12 +6,13 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures_util::future::join_all;
 use mesh::NodeId;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -282,7 +283,7 @@ pub(crate) struct KnownPeers(Arc<Mutex<BTreeMap<Peer, NodeWorkers>>>);
 
 impl KnownPeers {
     pub(crate) async fn addresses(&self, node: &NodeState, port: Port) -> Vec<Address> {
-        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.0.lock();
         let mut peers = peers(node);
         known().retain(|peer, _| peers.contains(peer));
         peers.retain(|peer| !known().contains_key(peer));

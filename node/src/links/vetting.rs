@@ -2,7 +2,7 @@
 //!
 //! Invariant: a worker's profile takes effect before its next frame is handled.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 use super::presence_use::PresenceUse;
 use crate::{
@@ -30,7 +30,7 @@ impl Vetting<'_> {
     ) -> Result<T, String> {
         // Two profiles that contradict each other can arrive on two threads.
         static ACCEPTING: Mutex<()> = Mutex::new(());
-        let _accepting = ACCEPTING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _accepting = ACCEPTING.lock();
         let Some(profile) = profile else { return Ok(publish()) };
         let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
         facts.check_path(profile, &self.profiles(|link| link.hello().id != id), path)?;
@@ -47,7 +47,7 @@ impl Vetting<'_> {
     pub(crate) fn review(&self) {
         // Several threads review, and an older decision must not overwrite a newer one.
         static REVIEWING: Mutex<()> = Mutex::new(());
-        let _reviewing = REVIEWING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reviewing = REVIEWING.lock();
         let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
         let (links, mut leading) = (self.0.workers.links(), self.profiles(|_| true));
         leading.retain(|profile| facts.has_path(profile, path));

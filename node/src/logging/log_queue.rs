@@ -6,9 +6,10 @@
 use std::{
     collections::VecDeque,
     io::{self, Write},
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+
+use parking_lot::{Condvar, Mutex};
 
 const BYTES_MAX: usize = 1024 * 1024;
 
@@ -34,7 +35,7 @@ impl LogQueue {
     }
 
     pub(crate) fn dropped(&self) -> u64 {
-        self.lock().dropped
+        self.state.lock().dropped
     }
 
     /// Writes the lines to `output`, and logs the number of dropped ones when the output has caught up.
@@ -52,29 +53,27 @@ impl LogQueue {
 
     /// Waits until the queue is empty, at most for `timeout`.
     pub(crate) fn drain(&self, timeout: Duration) {
-        drop(self.changed.wait_timeout_while(self.lock(), timeout, |state| state.bytes > 0));
+        self.changed.wait_while_for(&mut self.state.lock(), |state| state.bytes > 0, timeout);
     }
 
     /// Waits for a line and writes it. Returns whether that succeeded and emptied the queue.
     fn write_next(&self, output: &mut impl Write) -> bool {
-        let filled = self.changed.wait_while(self.lock(), |state| state.lines.is_empty());
-        let line = filled.unwrap_or_else(PoisonError::into_inner).lines.pop_front().unwrap_or_default();
+        let mut filled = self.state.lock();
+        self.changed.wait_while(&mut filled, |state| state.lines.is_empty());
+        let line = filled.lines.pop_front().unwrap_or_default();
+        drop(filled);
         let is_written = output.write_all(&line).is_ok();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.bytes -= line.len();
         state.dropped += u64::from(!is_written);
         self.changed.notify_all();
         is_written && state.bytes == 0
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Write for &LogQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.bytes + line.len() > BYTES_MAX {
             state.dropped += 1;
         } else {

@@ -2,10 +2,9 @@
 //!
 //! Invariant: it holds one hour of samples, and one minute of the values by event name. Times are Unix seconds.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
 
 use super::{CauseClass, CloseReason, Label as _, events::Totals};
 
@@ -43,7 +42,7 @@ pub(crate) struct Recent(Mutex<Past>);
 impl Recent {
     /// Keeps the first sample of each period.
     pub(crate) fn record(&self, sample: Sample, by_name: impl FnOnce() -> ByName) {
-        let Past { samples, marks } = &mut *self.past();
+        let Past { samples, marks } = &mut *self.0.lock();
         // The wall clock can be set back.
         samples.truncate(samples.partition_point(|old| old.time <= sample.time));
         marks.retain(|(time, _)| *time <= sample.time);
@@ -59,18 +58,14 @@ impl Recent {
 
     /// The samples at the start and the end of an interval, unless it ends before the first sample.
     pub(crate) fn around(&self, start: u64, end: u64) -> Option<(Sample, Sample)> {
-        let samples = &self.past().samples;
+        let samples = &self.0.lock().samples;
         let at = |time| samples.partition_point(|sample| sample.time <= time).checked_sub(1);
         at(end).map(|end| (samples[at(start).unwrap_or(0)], samples[end]))
     }
 
     /// The values by name of about a minute ago, with their time.
     pub(crate) fn minute_ago(&self) -> Option<(u64, ByName)> {
-        self.past().marks.front().cloned()
-    }
-
-    fn past(&self) -> MutexGuard<'_, Past> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().marks.front().cloned()
     }
 }
 

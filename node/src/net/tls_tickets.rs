@@ -7,11 +7,9 @@
 //! - A ticket grants nothing: the node requests no client certificates, and accepts no early data.
 //! - A secret that the node has drawn exists only in memory, and issues tickets for one lifetime.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-};
+use std::fmt;
 
+use parking_lot::Mutex;
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
     digest, hmac,
@@ -98,7 +96,7 @@ impl Tickets {
         match &self.secrets {
             Secrets::Given(secret) => [Some(secret.clone()), None],
             Secrets::Drawn(rotation) => {
-                let mut rotation = rotation.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut rotation = rotation.lock();
                 // Another thread may have read the clock later.
                 let period = (now_ms / self.lifetime_ms()).max(rotation.period);
                 rotation.advance(period);

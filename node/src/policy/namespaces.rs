@@ -2,8 +2,10 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use parking_lot::Mutex;
 
 use crate::config::Namespace;
 
@@ -29,7 +31,7 @@ impl Occupancy {
     /// Counts one more socket in the namespace `name`, to which `entry` applies. Returns false, and counts nothing, if
     /// that would exceed the entry's `max_names`.
     pub(super) fn enter(&self, name: &str, entry: &Namespace) -> bool {
-        let mut counts = self.lock();
+        let mut counts = self.0.lock();
         if let Some(occupied) = counts.namespaces.get_mut(name) {
             occupied.sockets += 1;
         } else if entry.is_pattern() {
@@ -45,7 +47,7 @@ impl Occupancy {
 
     /// Counts one socket less. After the last one, the namespace no longer counts against `max_names`.
     pub(super) fn leave(&self, name: &str) {
-        let mut counts = self.lock();
+        let mut counts = self.0.lock();
         let Some(occupied) = counts.namespaces.get_mut(name) else { return };
         occupied.sockets -= 1;
         if occupied.sockets == 0
@@ -58,10 +60,6 @@ impl Occupancy {
 
     /// The first `max` names in alphabetical order.
     pub(super) fn names(&self, max: usize) -> Vec<String> {
-        self.lock().namespaces.keys().take(max).cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().namespaces.keys().take(max).cloned().collect()
     }
 }

@@ -11,11 +11,12 @@ use std::{
     cell::Cell,
     collections::VecDeque,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Bytes that may be queued for one thread before new work is refused.
@@ -104,7 +105,7 @@ impl<T: Weigh> Sender<T> {
     /// Adds a batch without a wake-up. [`Sender::wake`] must follow.
     pub(crate) fn queue_all(&self, messages: impl IntoIterator<Item = T>) {
         let mut added = 0;
-        let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.0.queue.lock();
         for message in messages {
             added += message.weight();
             queue.push_back(message);
@@ -142,7 +143,7 @@ impl<T: Weigh> Receiver<T> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.0.queue.lock().is_empty()
     }
 
     /// Waits until a message is queued. Cancel safe.
@@ -155,7 +156,7 @@ impl<T: Weigh> Receiver<T> {
     /// Takes all queued messages without waiting.
     pub(crate) fn take(&mut self) -> VecDeque<T> {
         let batch = {
-            let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.0.queue.lock();
             self.0.bytes.store(0, Ordering::Relaxed);
             std::mem::take(&mut *queue)
         };

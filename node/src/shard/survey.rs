@@ -2,9 +2,8 @@
 
 mod part;
 
-use std::sync::{Mutex, PoisonError};
-
 use mesh::room::RoomKey;
+use parking_lot::Mutex;
 
 pub(crate) use self::part::{Entry, Part, Wanted, summary};
 
@@ -33,13 +32,13 @@ impl Survey {
     }
 
     pub(crate) fn add(&self, part: Part) {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner).push(part);
+        self.parts.lock().push(part);
     }
 }
 
 impl Drop for Survey {
     fn drop(&mut self) {
-        let parts = std::mem::take(self.parts.get_mut().unwrap_or_else(PoisonError::into_inner));
+        let parts = std::mem::take(self.parts.get_mut());
         if let Some(finish) = self.finish.take() {
             finish(Part::merge(parts.into_iter(), &self.wanted));
         }

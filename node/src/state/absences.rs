@@ -4,11 +4,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use mesh::{Member, MemberState, NodeId};
+use parking_lot::Mutex;
 
 #[derive(Clone, Copy)]
 struct Peer {
@@ -39,7 +39,7 @@ pub(crate) struct Absences(Mutex<State>);
 impl Absences {
     /// Records the members of a new view. An absence of at least `long` counts as a long one.
     pub(crate) fn note_view<'a>(&self, members: impl Iterator<Item = &'a Member>, long: Duration, now: Instant) {
-        let State { peers, returns, back_at } = &mut *self.state();
+        let State { peers, returns, back_at } = &mut *self.0.lock();
         for member in members {
             if member.state != MemberState::Down {
                 let before = peers.insert(member.node, Peer { generation: member.generation, down_since: None });
@@ -57,34 +57,31 @@ impl Absences {
     }
 
     pub(crate) fn down_since(&self, node: NodeId) -> Option<Instant> {
-        self.state().peers.get(&node)?.down_since
+        self.0.lock().peers.get(&node)?.down_since
     }
 
     /// Whether a peer has been down for less than `grace`. It may still have its clients.
     pub(crate) fn has_recent(&self, grace: Duration, now: Instant) -> bool {
-        self.state().peers.values().filter_map(|peer| peer.down_since).any(|since| now < since + grace)
+        self.0.lock().peers.values().filter_map(|peer| peer.down_since).any(|since| now < since + grace)
     }
 
     /// Whether a peer has gone down or come back within the last `period`.
     pub(crate) fn has_changed_within(&self, period: Duration, now: Instant) -> bool {
-        self.has_recent(period, now) || self.state().back_at.is_some_and(|at| now < at + period)
+        self.has_recent(period, now) || self.0.lock().back_at.is_some_and(|at| now < at + period)
     }
 
     /// Whether every other absent peer went down more than `margin` before this one.
     pub(crate) fn is_only_loss(&self, node: NodeId, margin: Duration, now: Instant) -> bool {
         let lost_at = self.down_since(node).unwrap_or(now);
-        self.state()
+        self.0
+            .lock()
             .peers
             .iter()
             .all(|(id, peer)| *id == node || peer.down_since.is_none_or(|at| at + margin < lost_at))
     }
 
     pub(crate) fn returns(&self) -> Returns {
-        self.state().returns
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().returns
     }
 }
 

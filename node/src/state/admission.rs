@@ -7,13 +7,14 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use http::{HeaderMap, HeaderName, Request, header};
+use parking_lot::Mutex;
 use protocol::engine::Revision;
 
 use crate::{
@@ -166,11 +167,11 @@ impl Permits {
     }
 
     pub(super) fn note_scarce_descriptors(&self, now: Instant) {
-        *self.descriptors_scarce_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(now + SCARCE_FOR);
+        *self.descriptors_scarce_until.lock() = Some(now + SCARCE_FOR);
     }
 
     pub(super) fn has_scarce_descriptors(&self, now: Instant) -> bool {
-        self.descriptors_scarce_until.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|until| now < until)
+        self.descriptors_scarce_until.lock().is_some_and(|until| now < until)
     }
 
     /// Whether an address has so many of the sessions that a shortage leaves the remaining room to the others.

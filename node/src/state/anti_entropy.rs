@@ -3,12 +3,10 @@
 //! A new entry is sent to every node at once. In addition, each node compares digests with one peer every second, and
 //! receives the whole set if they differ.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 
 use super::{
     node::NodeState,
@@ -91,7 +89,7 @@ pub(crate) fn persist<T: ReplicatedSet>(context: &NodeState, set: &T) -> bool {
     if context.settings().config.store.kind == StoreKind::Sled {
         // The links of workers add entries on several threads, which must not write one file at the same time.
         static WRITING: Mutex<()> = Mutex::new(());
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = WRITING.lock();
         let file = file(&context.settings().config.store.dir, T::KIND);
         if let Err(error) = write(&set.all(), &file) {
             tracing::error!(file = %file.display(), %error, "cannot write the replicated set to its file");

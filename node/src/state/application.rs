@@ -9,10 +9,12 @@ pub(crate) mod sharing;
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
+
+use parking_lot::Mutex;
 
 use self::{
     certificates::OwnCertificates, early_pages::EarlyPages, ports::ApplicationPorts, repeats::Repeats, sharing::Sharing,
@@ -37,31 +39,31 @@ pub(crate) struct Application {
 impl Application {
     /// The server gets requests for as long as the caller keeps it.
     pub(crate) fn add_early_pages(&self, pages: &Arc<EarlyPages>) {
-        let mut all = self.early_pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.early_pages.lock();
         all.retain(|pages| pages.strong_count() > 0);
         all.push(Arc::downgrade(pages));
     }
 
     /// The oldest such server, so that one process gets all steps of a setup.
     pub(crate) fn early_pages(&self) -> Option<Arc<EarlyPages>> {
-        self.early_pages.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(Weak::upgrade)
+        self.early_pages.lock().iter().find_map(Weak::upgrade)
     }
 
     pub(crate) fn has_worker(&self) -> bool {
-        !self.workers().is_empty()
+        !self.workers.lock().is_empty()
     }
 
     pub(crate) fn add_worker(&self, id: &str) {
-        self.workers().insert(id.to_owned());
+        self.workers.lock().insert(id.to_owned());
         self.has_had_worker.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn remove_worker(&self, id: &str) {
-        self.workers().remove(id);
+        self.workers.lock().remove(id);
     }
 
     pub(crate) fn worker_ids(&self) -> BTreeSet<String> {
-        self.workers().clone()
+        self.workers.lock().clone()
     }
 
     /// Whether any process has announced a worker since the node started.
@@ -71,7 +73,7 @@ impl Application {
 
     /// Whether the node keeps its visitors away from this worker, because it is not one of its own processes.
     pub(crate) fn is_foreign(&self, config: &NodeConfig, worker: &str) -> bool {
-        config.has_application() && !self.workers().contains(worker)
+        config.has_application() && !self.workers.lock().contains(worker)
     }
 
     /// Records an open inspector, for as long as the caller keeps the result.
@@ -113,9 +115,5 @@ impl Application {
 
     pub(crate) fn sharing(&self) -> &Sharing {
         &self.sharing
-    }
-
-    fn workers(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

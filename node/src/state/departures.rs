@@ -5,10 +5,10 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use mesh::{Member, MemberState, NodeId, View};
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +77,7 @@ pub(crate) struct Departures(Mutex<State>);
 
 impl Departures {
     pub(crate) fn note_count(&self, count: ClientCount, now_ms: u64) {
-        let counts = &mut self.state().counts;
+        let counts = &mut self.0.lock().counts;
         let known = counts.entry((NodeId(count.ordinal), count.generation)).or_insert((now_ms, count));
         // Requests can overtake each other.
         if !known.1.is_stopping {
@@ -87,7 +87,7 @@ impl Departures {
 
     /// Records the peers that have departed or returned between two views, also in the trace.
     pub(crate) fn note_views(&self, [before, after]: [&View; 2], me: NodeId, trace: &Trace, now_ms: u64) {
-        let (departed, returned) = self.state().compare(before, after, me, now_ms);
+        let (departed, returned) = self.0.lock().compare(before, after, me, now_ms);
         for instance in departed {
             let kind = if instance.left { Kind::Deploy } else { Kind::Crash };
             trace.add(Note::caused(kind, Subject::default(), &instance.cause()));
@@ -98,11 +98,7 @@ impl Departures {
     }
 
     pub(crate) fn within(&self, period_ms: Range<u64>) -> Vec<DepartedInstance> {
-        self.state().departed.iter().filter(|(time, _)| period_ms.contains(time)).map(|(_, it)| it.clone()).collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().departed.iter().filter(|(time, _)| period_ms.contains(time)).map(|(_, it)| it.clone()).collect()
     }
 }
 

@@ -10,10 +10,11 @@ use std::{
     collections::BTreeMap,
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     io::AsyncReadExt as _,
     net::TcpStream,
@@ -50,7 +51,7 @@ struct Watch {
 impl Exits {
     /// Completes when the process that listens at `address` has ended. All waits for one address share a connection.
     pub(crate) fn of(&self, address: SocketAddr) -> impl Future<Output = ()> + Send + use<> {
-        let mut watches = self.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watches = self.watches.lock();
         watches.retain(|_, watch| watch.upgrade().is_some_and(|watch| !watch.exited.is_cancelled()));
         let watch = watches.get(&address).and_then(Weak::upgrade).unwrap_or_else(|| self.start(address));
         watches.insert(address, Arc::downgrade(&watch));

@@ -3,12 +3,13 @@
 //! Invariant: a shard omits its heartbeats only just after another has sent them, so no shard's stall silences the node.
 
 use std::{
-    sync::{LazyLock, Mutex, PoisonError},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use mesh::wire::message::Control;
+use parking_lot::Mutex;
 
 /// Half of the interval between a shard's heartbeats.
 const SHARED_FOR: Duration = Duration::from_millis(150);
@@ -26,7 +27,7 @@ pub(crate) struct Heartbeats(Mutex<Option<(u8, Instant)>>);
 impl Heartbeats {
     /// Returns whether a shard must send a heartbeat that is due.
     pub(crate) fn claim(&self, shard: u8, now: Instant) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let is_needed = last.is_none_or(|(sender, at)| sender == shard || at + SHARED_FOR <= now);
         if is_needed {
             *last = Some((shard, now));

@@ -11,12 +11,13 @@ use std::{
     collections::HashMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
 
@@ -79,16 +80,16 @@ impl HttpConnection {
     }
 
     pub(super) fn set_busy(&self) {
-        *self.activity() = Activity::Busy;
+        *self.activity.lock() = Activity::Busy;
     }
 
     pub(super) fn set_idle(&self, now: Instant) {
-        *self.activity() = Activity::Idle(now);
+        *self.activity.lock() = Activity::Idle(now);
     }
 
     /// Since when the connection has had no request, and from when it counts as unused. `None` during a request.
     fn idle_times(&self, reach: Reach) -> Option<(Instant, Instant)> {
-        let activity = *self.activity();
+        let activity = *self.activity.lock();
         match activity {
             Activity::New => Some((self.opened, self.opened + SILENT_MIN)),
             Activity::Idle(since) => Some((since, since + if reach.pools { IDLE_MIN } else { POOLED_MIN })),
@@ -98,7 +99,7 @@ impl HttpConnection {
 
     /// The connection then counts as busy, so that one whose client does not read is not chosen again and again.
     fn close_idle(&self) {
-        let before = std::mem::replace(&mut *self.activity(), Activity::Busy);
+        let before = std::mem::replace(&mut *self.activity.lock(), Activity::Busy);
         match before {
             Activity::New => self.abort.notify_one(),
             Activity::Idle(_) | Activity::Busy => self.close.notify_one(),
@@ -108,10 +109,6 @@ impl HttpConnection {
     /// Whether this is the first time. Until its task has run, a connection can be chosen again, which spares another one.
     fn mark_shed(&self) -> bool {
         !self.is_shed.swap(true, Ordering::Relaxed)
-    }
-
-    fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -136,15 +133,15 @@ impl HttpConnections {
             abort: Notify::new(),
             is_shed: AtomicBool::new(false),
         });
-        (self.table().open.insert(connection.clone()), connection)
+        (self.0.lock().open.insert(connection.clone()), connection)
     }
 
     pub(super) fn remove(&self, key: usize) {
-        self.table().open.try_remove(key);
+        self.0.lock().open.try_remove(key);
     }
 
     pub(super) fn count(&self) -> usize {
-        self.table().open.len()
+        self.0.lock().open.len()
     }
 
     /// Closes a share of the connections, and returns how many.
@@ -169,16 +166,12 @@ impl HttpConnections {
 
     /// All connections, or none if the last step is too recent.
     fn begin_step(&self, now: Instant) -> Vec<Arc<HttpConnection>> {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         if table.next_step.is_some_and(|at| now < at) {
             return Vec::new();
         }
         table.next_step = Some(now + PAUSE_PER_CONNECTION * u32::try_from(table.open.len()).unwrap_or(u32::MAX));
         table.open.iter().map(|(_, connection)| connection.clone()).collect()
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,11 +15,12 @@ use std::{
     hash::{BuildHasher, Hash, RandomState},
     net::IpAddr,
     num::NonZeroU64,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use crate::{
     config::Limits,
@@ -187,7 +188,7 @@ impl Addresses {
             return Ok(None);
         }
         let client = Client::from(address);
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if !table.has_room_for(client, now) {
             return Ok(None);
         }
@@ -214,13 +215,13 @@ impl Addresses {
 
     /// The open sessions of an address. Those of a public one are counted even without a limit.
     pub(super) fn sessions(&self, address: IpAddr) -> usize {
-        let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.lock();
         table.entries.get(&Client::from(address)).map_or(0, |entry| entry.sessions.open)
     }
 
     /// Records that a request from this address carried a valid id of a session on another node.
     pub(crate) fn note_forwarded(&self, address: IpAddr, now: Instant) {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if let Some(entry) = table.entries.get_mut(&Client::from(address)) {
             entry.forwarded_until = Some(now + FORWARDED_FOR);
         }
@@ -235,7 +236,7 @@ impl Addresses {
     pub(crate) fn fail(&self, client: Client, credential: impl Hash, now: Instant) {
         let Some(rate) = self.bounds.load().failures else { return };
         let fingerprint = self.fingerprint((client, credential));
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if table.repeats.len() >= CREDENTIALS_MAX {
             table.repeats.clear();
         }
@@ -256,13 +257,13 @@ impl Addresses {
         if self.bounds.load().failures.is_none() {
             return false;
         }
-        let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.lock();
         table.entries.get(&client).is_some_and(|entry| entry.is_barred(now))
     }
 
     /// Releases one socket or session of an address.
     pub(crate) fn leave(&self, client: Client, kind: Kind) {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if let Some(entry) = table.entries.get_mut(&client) {
             let account = entry.account(kind);
             account.open = account.open.saturating_sub(1);
@@ -392,7 +393,7 @@ mod tests {
         assert_eq!(addresses.enter(address(ADDRESSES_MAX), Kind::Socket, now), Ok(None));
         let later = now + Duration::from_secs(10);
         assert!(addresses.enter(address(ADDRESSES_MAX), Kind::Socket, later).unwrap().is_some());
-        assert_eq!(addresses.table.lock().unwrap().entries.len(), 2);
+        assert_eq!(addresses.table.lock().entries.len(), 2);
         assert_eq!(addresses.enter(address(0), Kind::Session, later), Err(Excess::Open));
     }
 

@@ -4,10 +4,9 @@
 //! - Behind a balancer with sticky sessions no request crosses nodes, so none is held.
 //! - Neither WebSockets nor a single stray poll make the balancer count as one that spreads polls.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The balancer counts as sticky after this many upgrades during which no request of a new session has crossed nodes.
 const LOCAL_UPGRADES: u8 = 32;
@@ -38,46 +37,46 @@ struct Recent {
 impl MovePolicy {
     /// Records that a request of a new session has reached another node than its handshake.
     pub(crate) fn note_crossing(&self) {
-        self.recent().upgrades_until_sticky = LOCAL_UPGRADES;
+        self.0.lock().upgrades_until_sticky = LOCAL_UPGRADES;
     }
 
     /// Records a new session of which a poll or a POST has reached another node than its handshake.
     pub(crate) fn note_crossed_poll(&self) {
-        let upgrades = &mut self.recent().crossed_poll_upgrades;
+        let upgrades = &mut self.0.lock().crossed_poll_upgrades;
         *upgrades = CROSSED_POLL_UPGRADES_MAX.min(*upgrades + CROSSED_POLL_UPGRADES);
     }
 
     /// Whether stock servers would fail behind this balancer, so that no application relies on it for a user's instance.
     pub(crate) fn spreads_polls(&self) -> bool {
-        self.recent().crossed_poll_upgrades > CROSSED_POLL_UPGRADES
+        self.0.lock().crossed_poll_upgrades > CROSSED_POLL_UPGRADES
     }
 
     /// Records the upgrade of a session of this node.
     pub(crate) fn note_upgrade(&self) {
-        let mut recent = self.recent();
+        let mut recent = self.0.lock();
         (recent.upgrades_until_sticky, recent.expiries) = (recent.upgrades_until_sticky.saturating_sub(1), 0);
         recent.crossed_poll_upgrades = recent.crossed_poll_upgrades.saturating_sub(1);
     }
 
     pub(crate) fn note_expired_hold(&self) {
-        let mut recent = self.recent();
+        let mut recent = self.0.lock();
         recent.expiries = recent.expiries.saturating_add(1);
     }
 
     /// Whether the first requests of a session should wait for its WebSocket.
     pub(crate) fn holds_requests(&self) -> bool {
-        let recent = self.recent();
+        let recent = self.0.lock();
         recent.upgrades_until_sticky > 0 && recent.expiries < EXPIRIES_MAX
     }
 
     /// Records that two processes have accepted a client with the same identity.
     pub(crate) fn note_agreement(&self) {
-        let mut recent = self.recent();
+        let mut recent = self.0.lock();
         (recent.disagreements, recent.pause) = (0, None);
     }
 
     pub(crate) fn note_disagreement(&self, now: Instant) {
-        let mut recent = self.recent();
+        let mut recent = self.0.lock();
         recent.disagreements = recent.disagreements.saturating_add(1);
         if recent.disagreements >= DISAGREEMENTS_MAX && !recent.is_paused(now) {
             recent.pause = Some((now, recent.pause.map_or(PAUSE_MIN, |(_, last)| PAUSE_MAX.min(last * 2))));
@@ -86,11 +85,7 @@ impl MovePolicy {
 
     /// Whether new sessions stay, so that the application's guards do not run twice in vain.
     pub(crate) fn is_paused(&self, now: Instant) -> bool {
-        self.recent().is_paused(now)
-    }
-
-    fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().is_paused(now)
     }
 }
 

@@ -9,12 +9,13 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -196,17 +197,13 @@ impl Reloads {
 
     /// Keeps an update for the reload that presents its ticket.
     pub(crate) fn offer(&self, ticket: u64, update: Update) {
-        let mut offers = self.offers();
+        let mut offers = self.offers.lock();
         offers.push_front((ticket, update));
         offers.truncate(RESULTS_MAX);
     }
 
     pub(crate) fn has_offer(&self, ticket: u64) -> bool {
-        self.offers().iter().any(|(offered, _)| *offered == ticket)
-    }
-
-    fn offers(&self) -> MutexGuard<'_, VecDeque<(u64, Update)>> {
-        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.offers.lock().iter().any(|(offered, _)| *offered == ticket)
     }
 
     /// Whether the application is being stopped and started, so that requests should wait for it.
@@ -214,18 +211,14 @@ impl Reloads {
         let stops_first =
             |(options, last): &(ReloadOptions, ReloadReport)| last.running && options.strategy != Strategy::StartFirst;
         let is_running = self.recent.borrow().back().is_some_and(stops_first);
-        is_running || self.holds().iter().filter_map(Weak::upgrade).any(|until| clock::now() < *until)
+        is_running || self.holds.lock().iter().filter_map(Weak::upgrade).any(|until| clock::now() < *until)
     }
 
     pub(crate) fn hold(&self, until: Instant) -> Hold {
-        let (hold, mut holds) = (Arc::new(until), self.holds());
+        let (hold, mut holds) = (Arc::new(until), self.holds.lock());
         holds.retain(|hold| hold.strong_count() > 0);
         holds.push(Arc::downgrade(&hold));
         hold
-    }
-
-    fn holds(&self) -> MutexGuard<'_, Vec<Weak<Instant>>> {
-        self.holds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Requests a reload. Returns `None` while another one runs.
@@ -261,7 +254,7 @@ impl Reloads {
         let mut changes = self.recent.subscribe();
         loop {
             if let Some((options, _)) = changes.borrow_and_update().back().filter(|(_, last)| last.running) {
-                let mut offers = self.offers();
+                let mut offers = self.offers.lock();
                 let index = offers.iter().position(|(ticket, _)| Some(*ticket) == options.ticket);
                 return (*options, index.and_then(|index| offers.remove(index)).unwrap_or_default().1);
             }

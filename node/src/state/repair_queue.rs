@@ -1,10 +1,8 @@
 //! The reads and scans that wait until `repair` has restored their slot.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The most requests that wait. Each holds a query, but no messages.
@@ -22,7 +20,7 @@ pub(crate) struct Repairs {
 impl Repairs {
     /// Calls `waiter` after the next repair of `slot`, or at once with `false` if too many requests wait.
     pub(crate) fn request(&self, slot: u16, waiter: impl FnOnce(bool) + Send + 'static) {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         if waiting.len() >= WAITING_MAX {
             drop(waiting);
             return waiter(false);
@@ -34,16 +32,12 @@ impl Repairs {
     /// Removes all requests, and groups them by slot.
     pub(super) fn take(&self) -> BTreeMap<u16, Vec<Waiter>> {
         let mut slots: BTreeMap<u16, Vec<Waiter>> = BTreeMap::new();
-        self.lock().drain(..).for_each(|(slot, waiter)| slots.entry(slot).or_default().push(waiter));
+        self.waiting.lock().drain(..).for_each(|(slot, waiter)| slots.entry(slot).or_default().push(waiter));
         slots
     }
 
     /// Completes when a request has been added.
     pub(super) async fn added(&self) {
         self.added.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(u16, Waiter)>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,11 +2,9 @@
 //!
 //! Invariants: urgency only rises, and a repeated request changes nothing. Only `reaches` waits.
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicBool, AtomicUsize, Ordering},
-};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -168,11 +166,11 @@ impl Shutdown {
     }
 
     pub(crate) fn report(&self) -> DrainReport {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.report.lock().clone()
     }
 
     pub(crate) fn update_report(&self, change: impl FnOnce(&mut DrainReport)) {
-        change(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.report.lock());
     }
 }
 

@@ -7,18 +7,16 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    entry::{ConnectionId, Entry, Filter, Kind, Note, Subject},
-    lock,
-};
+use super::entry::{ConnectionId, Entry, Filter, Kind, Note, Subject};
 use crate::runtime::clock;
 
 const LEASE: Duration = Duration::from_secs(5);
@@ -55,7 +53,7 @@ impl Viewer {
 
     fn selects(&self, subject: &Subject<'_>) -> bool {
         self.subscription.filter.matches(subject)
-            && (self.room().is_none() || subject.connection.is_some_and(|id| lock(&self.members).contains(&id)))
+            && (self.room().is_none() || subject.connection.is_some_and(|id| self.members.lock().contains(&id)))
     }
 
     pub(crate) fn room(&self) -> Option<&str> {
@@ -63,11 +61,11 @@ impl Viewer {
     }
 
     pub(crate) fn add_member(&self, connection: ConnectionId) {
-        lock(&self.members).insert(connection);
+        self.members.lock().insert(connection);
     }
 
     pub(crate) fn remove_member(&self, connection: ConnectionId) {
-        lock(&self.members).remove(&connection);
+        self.members.lock().remove(&connection);
     }
 
     pub(crate) fn wants_payloads(&self) -> bool {
@@ -76,7 +74,7 @@ impl Viewer {
 
     pub(crate) fn push(&self, mut entry: Entry) {
         entry.payload.take_if(|_| !self.wants_payloads());
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         if queue.bytes < QUEUE_BYTES {
             queue.bytes += entry.weight();
             queue.entries.push(entry);
@@ -86,7 +84,7 @@ impl Viewer {
     }
 
     fn take(&self) -> Vec<Entry> {
-        let Queue { mut entries, skipped, .. } = std::mem::take(&mut *lock(&self.queue));
+        let Queue { mut entries, skipped, .. } = std::mem::take(&mut *self.queue.lock());
         if skipped > 0 {
             let text = format!("{skipped} entries were skipped, because they came faster than this trace is read");
             entries.push(Note::general(Kind::Notice, &text).to_entry(clock::wall_us()));
@@ -106,7 +104,7 @@ impl Viewers {
     /// Starts or renews a viewer. Returns whether it is new, and its entries, or `None` if there are too many viewers.
     pub(crate) fn poll(&self, subscription: &Subscription, now: Instant) -> Option<(bool, Vec<Entry>)> {
         self.expire(now);
-        let mut leases = lock(&self.leases);
+        let mut leases = self.leases.lock();
         if let Some((until, viewer)) = leases.iter_mut().find(|(_, it)| it.subscription.id == subscription.id) {
             *until = now + LEASE;
             return Some((false, viewer.take()));
@@ -121,7 +119,7 @@ impl Viewers {
     }
 
     pub(crate) fn expire(&self, now: Instant) {
-        if lock(&self.leases).extract_if(.., |(until, _)| *until <= now).count() > 0 {
+        if self.leases.lock().extract_if(.., |(until, _)| *until <= now).count() > 0 {
             self.version.fetch_add(1, Relaxed);
         }
     }
@@ -132,7 +130,7 @@ impl Viewers {
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Viewer>> {
-        lock(&self.leases).iter().map(|(_, viewer)| viewer.clone()).collect()
+        self.leases.lock().iter().map(|(_, viewer)| viewer.clone()).collect()
     }
 
     pub(super) fn show(&self, time_us: u64, note: &Note<'_>) {

@@ -7,12 +7,11 @@
 //! refusals, given those of the other workers during the same time.
 
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use super::route::RouteKey;
 
@@ -65,15 +64,15 @@ impl Admissions {
         totals.admitted.fetch_add(1, Relaxed);
         self.own.admitted.fetch_add(1, Relaxed);
         self.admitted_last.store(true, Relaxed);
-        *self.streak() = None;
+        *self.streak.lock() = None;
     }
 
     /// Refusals for one `key` of `workers.route_by` count once, because no other worker gets its clients.
     pub(crate) fn note_refused(&self, totals: &Totals, key: Option<RouteKey>, now: Instant) {
         self.own.refused.fetch_add(1, Relaxed);
-        *self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
+        *self.last_refusal.lock() = Some(now);
         self.admitted_last.store(false, Relaxed);
-        let mut streak = self.streak();
+        let mut streak = self.streak.lock();
         streak.take_if(|streak| streak.last_at + STREAK_EXPIRY <= now);
         let new = Streak { length: 0, totals_before: totals.get(), first_at: now, last_at: now, last_key: None };
         let streak = streak.get_or_insert(new);
@@ -97,7 +96,7 @@ impl Admissions {
 
     /// Whether the worker has refused a new client within `RECENT`.
     pub(crate) fn is_refusing(&self, now: Instant) -> bool {
-        self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| now < at + RECENT)
+        self.last_refusal.lock().is_some_and(|at| now < at + RECENT)
     }
 
     /// Records whether a handshake went to this worker, out of so many `workers`.
@@ -114,7 +113,7 @@ impl Admissions {
     /// The number of clients that the worker has refused in a row, if it evidently refuses all.
     pub(crate) fn refuses_all(&self, totals: &Totals, now: Instant) -> Option<u32> {
         let Streak { length, totals_before, first_at, .. } =
-            self.streak().filter(|it| now < it.last_at + STREAK_EXPIRY)?;
+            self.streak.lock().filter(|it| now < it.last_at + STREAK_EXPIRY)?;
         let count = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
         let (admitted, refused) = totals.get();
         let (admitted, refused) =
@@ -128,10 +127,6 @@ impl Admissions {
             length >= STREAK_UNPROVEN
         };
         is_evident.then_some(length)
-    }
-
-    fn streak(&self) -> MutexGuard<'_, Option<Streak>> {
-        self.streak.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

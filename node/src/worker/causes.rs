@@ -21,13 +21,10 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use mesh::NodeId;
+use parking_lot::Mutex;
 
 pub(crate) use self::removals::Check;
 use self::{backlog::QUIET, table::Table};
@@ -85,36 +82,32 @@ pub(crate) struct Causes(Mutex<Table>);
 impl Causes {
     /// Adds a link whose operations follow `position`. They are `stamped` if a carrier or a feed has sent them.
     pub(crate) fn link(&self, source: u64, position: u64, is_stamped: bool) -> Sender<'_> {
-        self.table().link(source, position, clock::now());
+        self.0.lock().link(source, position, clock::now());
         let (collected, passed, lag) = (position, position, Duration::ZERO);
         Sender { causes: self, source, is_stamped, collected, passed, is_busy: false, lag }
     }
 
     /// Records that a client of this node can know a sender's operations up to `position`.
     pub(crate) fn note_seen(&self, source: u64, position: u64) {
-        self.table().note_seen(source, position, clock::now());
+        self.0.lock().note_seen(source, position, clock::now());
     }
 
     /// The stamp for the next operations of the sender `own`, and the version that it covers.
     pub(crate) fn stamp(&self, own: u64, since: Version) -> (Stamp, Version) {
-        self.table().stamp(own, since, clock::now())
+        self.0.lock().stamp(own, since, clock::now())
     }
 
     /// Records that this node has just been stalled.
     pub(crate) fn note_stall(&self) {
-        self.table().backlog_mut().note_stall(clock::now());
+        self.0.lock().backlog_mut().note_stall(clock::now());
     }
 
     /// Completes when this node's own worker may go on. After a stall, the other instances' backlog comes first.
     pub(crate) async fn backlog_passed(&self) {
-        let Some(until) = self.table().backlog_mut().precedes_until(clock::now()) else { return };
-        while clock::now() < until && self.table().backlog_mut().precedes_until(clock::now()).is_some() {
+        let Some(until) = self.0.lock().backlog_mut().precedes_until(clock::now()) else { return };
+        while clock::now() < until && self.0.lock().backlog_mut().precedes_until(clock::now()).is_some() {
             sleep(QUIET).await;
         }
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -122,29 +115,29 @@ impl Causes {
 impl Causes {
     /// The last removal that this node knows of each sender but `own`.
     pub(crate) fn removals(&self, own: u64) -> Stamp {
-        self.table().removals_mut().stamp(own, clock::now())
+        self.0.lock().removals_mut().stamp(own, clock::now())
     }
 
     /// `None` if the node knows too many senders to wait for another.
     pub(crate) fn standing(&self, source: u64) -> Option<Standing> {
-        self.table().standing(source, clock::now())
+        self.0.lock().standing(source, clock::now())
     }
 
     /// The removals of a sender that its link has brought, and that a shard has not applied.
     pub(crate) fn unapplied(&self, source: u64) -> Vec<Arc<Bulk>> {
-        self.table().unapplied(source)
+        self.0.lock().unapplied(source)
     }
 
     /// Ends the waits for a sender's removals up to a position.
     pub(crate) fn settle(&self, upto: Cause) {
-        self.table().settle(upto, clock::now());
+        self.0.lock().settle(upto, clock::now());
     }
 
     /// Completes when a removal has taken effect, or has been settled.
     pub(crate) async fn reached(&self, (source, position): Cause) {
         loop {
             let (standing, advanced) = {
-                let mut table = self.table();
+                let mut table = self.0.lock();
                 (table.standing(source, clock::now()), table.advanced(source))
             };
             match standing.zip(advanced).filter(|(standing, _)| standing.reached < position) {
@@ -197,13 +190,13 @@ impl Sender<'_> {
 
     /// Names the sender's instance, whose senders share one allowance.
     pub(crate) fn set_node(&self, node: NodeId) {
-        self.causes.table().set_node(self.source, node);
+        self.causes.0.lock().set_node(self.source, node);
     }
 
     /// Sets whether the link has input to work on. A delay is then not the fault of its sender.
     pub(crate) fn set_busy(&mut self, is_busy: bool) {
         if std::mem::replace(&mut self.is_busy, is_busy) != is_busy {
-            self.causes.table().set_busy(self.source, is_busy, self.is_stamped, clock::now());
+            self.causes.0.lock().set_busy(self.source, is_busy, self.is_stamped, clock::now());
         }
     }
 
@@ -218,7 +211,7 @@ impl Sender<'_> {
 
     /// Records a removal that the next flush includes.
     pub(crate) fn note_removal(&self, bulk: &Arc<Bulk>) {
-        self.causes.table().note_removal(self.source, bulk, clock::now());
+        self.causes.0.lock().note_removal(self.source, bulk, clock::now());
     }
 
     /// Records that the next flush includes the operations up to `position`.
@@ -237,14 +230,14 @@ impl Sender<'_> {
     pub(crate) fn end_flush(&mut self) {
         if self.collected > self.passed {
             self.passed = self.collected;
-            self.causes.table().note_passed(self.source, self.passed);
+            self.causes.0.lock().note_passed(self.source, self.passed);
         }
     }
 
     /// Removes the causes that the link need not wait for.
     pub(crate) fn retain_missing(&self, stamp: &mut Stamp, metrics: &Metrics) {
         if !stamp.is_empty() {
-            let skipped = self.causes.table().retain_missing(stamp, clock::now());
+            let skipped = self.causes.0.lock().retain_missing(stamp, clock::now());
             metrics.worker_causes_skipped.inc_by(skipped);
         }
     }
@@ -256,7 +249,7 @@ impl Sender<'_> {
         loop {
             let since = clock::now();
             let (advanced, late) = {
-                let mut table = self.causes.table();
+                let mut table = self.causes.0.lock();
                 metrics.worker_causes_skipped.inc_by(table.retain_missing(&mut stamp, since));
                 // Created under the lock, so that it misses no change.
                 let Some(advanced) = stamp.first().and_then(|(source, _)| table.advanced(*source)) else { return };
@@ -284,7 +277,7 @@ impl Sender<'_> {
         if self.lag <= FREE_LAG {
             return Vec::new();
         }
-        let (mut table, now) = (self.causes.table(), clock::now());
+        let (mut table, now) = (self.causes.0.lock(), clock::now());
         if free.is_some() {
             table.backlog_mut().begin(now);
         }
@@ -294,7 +287,7 @@ impl Sender<'_> {
     }
 
     fn excuse(&self, source: u64, metrics: &Metrics) {
-        if self.causes.table().excuse(source, clock::now()) {
+        if self.causes.0.lock().excuse(source, clock::now()) {
             metrics.worker_cause_timeouts.inc();
             warn_limited!(
                 sender = %source.to_be_bytes().escape_ascii(),
@@ -307,6 +300,6 @@ impl Sender<'_> {
 impl Drop for Sender<'_> {
     fn drop(&mut self) {
         self.set_busy(false);
-        self.causes.table().unlink(self.source, clock::now());
+        self.causes.0.lock().unlink(self.source, clock::now());
     }
 }

@@ -1,12 +1,9 @@
 //! How far the peers' clocks are from this node's. A room's owner stamps each message with its own clock.
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, ops::Range};
 
 use mesh::NodeId;
+use parking_lot::Mutex;
 
 /// The microseconds by which each peer is ahead.
 #[derive(Debug, Default)]
@@ -17,17 +14,13 @@ impl Clocks {
     /// a slow reply does not disturb clocks that agree.
     pub(crate) fn note(&self, peer: NodeId, peer_us: u64, request_us: Range<u64>) {
         let [least, most] = [request_us.end, request_us.start].map(|own| peer_us.wrapping_sub(own).cast_signed());
-        let mut offsets = self.offsets();
+        let mut offsets = self.0.lock();
         let offset = offsets.entry(peer).or_default();
         *offset = (*offset).max(least).min(most);
     }
 
     pub(crate) fn ahead_us(&self, peer: NodeId) -> i64 {
-        self.offsets().get(&peer).copied().unwrap_or(0)
-    }
-
-    fn offsets(&self) -> MutexGuard<'_, BTreeMap<NodeId, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(&peer).copied().unwrap_or(0)
     }
 }
 

@@ -1,9 +1,8 @@
 //! The batches of emitters, as a node receives them from an emitter or from another node.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::{Bytes, BytesMut};
 use mesh::Responder;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
@@ -91,6 +90,6 @@ impl Inbox {
 
     /// Returns the receiving end to the first caller.
     pub(crate) fn take_receiver(&self) -> Option<mpsc::Receiver<Input>> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.receiver.lock().take()
     }
 }

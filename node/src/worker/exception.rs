@@ -4,10 +4,11 @@
 
 use std::{
     fmt,
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::ConnId;
@@ -67,13 +68,13 @@ impl Exceptions {
         if exception.fatal {
             self.crash.get_or_init(|| exception);
         } else {
-            *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, exception));
+            *self.latest.lock() = Some((now, exception));
         }
     }
 
     /// Records that the worker stops or is gone, although this node has not requested that.
     pub(crate) fn note_departure(&self, now: Instant) {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         if let Some((_, exception)) = latest.take().filter(|(time, _)| now < *time + STOP_TIME) {
             self.crash.get_or_init(|| exception);
         }

@@ -7,14 +7,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use mesh::{NodeId, SLOTS};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -102,7 +100,7 @@ impl External {
 /// Events for socket ids.
 impl External {
     pub(crate) fn note_direct(&self, node: NodeId, socket: &str, now: Instant) {
-        let mut routes = self.routes();
+        let mut routes = self.routes.lock();
         let route = routes.entry(node).or_default();
         if !route.is_linked {
             return route.undelivered.insert(socket);
@@ -117,12 +115,12 @@ impl External {
     /// Records an event that was not sent. The link may outlast that, as it does when a lane is full or a paused node is
     /// declared down.
     pub(crate) fn note_unsent(&self, node: NodeId, socket: &str) {
-        self.routes().entry(node).or_default().undelivered.insert(socket);
+        self.routes.lock().entry(node).or_default().undelivered.insert(socket);
         self.exchange_wanted.notify_one();
     }
 
     pub(crate) fn note_link_down(&self, node: NodeId, now: Instant) {
-        let mut routes = self.routes();
+        let mut routes = self.routes.lock();
         routes.retain(|_, route| {
             if route.is_linked || route.unlinked_at.is_none_or(|at| now < at + DEPARTED_AFTER) {
                 return true;
@@ -137,25 +135,21 @@ impl External {
     }
 
     pub(crate) fn note_link_up(&self, node: NodeId) {
-        self.routes().entry(node).or_default().is_linked = true;
+        self.routes.lock().entry(node).or_default().is_linked = true;
         self.exchange_wanted.notify_one();
     }
 
     /// Takes the linked peers, each with its sockets that may have missed events.
     pub(crate) fn take_undelivered(&self) -> Vec<(NodeId, Addressees)> {
-        let mut routes = self.routes();
+        let mut routes = self.routes.lock();
         let linked = routes.iter_mut().filter(|(_, route)| route.is_linked);
         linked.map(|(node, route)| (*node, std::mem::take(&mut route.undelivered))).collect()
     }
 
     /// Keeps sockets for the next exchange, because their node has not replied.
     pub(crate) fn keep_undelivered(&self, node: NodeId, sockets: &Addressees) {
-        self.routes().entry(node).or_default().undelivered.merge(sockets);
+        self.routes.lock().entry(node).or_default().undelivered.merge(sockets);
         self.exchange_wanted.notify_one();
-    }
-
-    fn routes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Route>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -20,14 +20,12 @@ mod tests;
 
 use std::{
     collections::HashSet,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
 use mesh::room::RoomKey;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::entry::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED, names, source_of};
@@ -262,7 +260,7 @@ impl Journal {
 
     /// The state, with the open spans extended to their present ends.
     fn state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         self.heads.for_each(|source, head| state.open_span(source).into_iter().for_each(|span| span.upto = head));
         state
     }

@@ -10,10 +10,11 @@ mod silence;
 pub(crate) mod wait;
 
 use std::sync::{
-    Mutex, MutexGuard, OnceLock, PoisonError,
+    OnceLock,
     atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use serde_json::json;
 use tokio::sync::{Notify, watch};
@@ -109,7 +110,7 @@ impl Link {
         if self.has_ended() {
             return;
         }
-        let mut output = self.output();
+        let mut output = self.output.lock();
         if output.frames().len() > self.output_bytes_max {
             output.discard();
             return self.end(WorkerLinkEnd::Overflow, "the worker reads its link too slowly");
@@ -133,7 +134,7 @@ impl Link {
 
     /// As [`Link::flush`], but writes a few frames on this thread, which saves a wake-up. Returns their size.
     pub(crate) fn flush_directly(&self) -> usize {
-        let written = self.output().write_directly();
+        let written = self.output.lock().write_directly();
         self.flush();
         written
     }
@@ -153,7 +154,7 @@ impl Link {
     pub(crate) async fn evict(&self, namespace: &str, socket: &str, claim: u64) {
         let request = {
             // Under the lock, so that the requests leave in the order of their numbers.
-            let mut output = self.output();
+            let mut output = self.output.lock();
             let request = self.evict.fetch_add(1, Relaxed).wrapping_add(1);
             Event::Evict { request, namespace, socket, claim }.encode(output.frames());
             request
@@ -173,21 +174,21 @@ impl Link {
 
     /// Exchanges the queued frames for `buffer`, which must be empty.
     pub(crate) fn take_output(&self, buffer: &mut Vec<u8>) {
-        self.output().take(buffer);
+        self.output.lock().take(buffer);
     }
 
     /// Records that the link's task has written what it has taken.
     pub(crate) fn note_written(&self) {
-        self.output().note_written();
+        self.output.lock().note_written();
     }
 
     /// Sets the socket for [`Link::flush_directly`].
     pub(crate) fn set_socket(&self, socket: Option<std::net::TcpStream>) {
-        self.output().set_socket(socket);
+        self.output.lock().set_socket(socket);
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.output().frames().len()
+        self.output.lock().frames().len()
     }
 
     /// Whether the queue is so long that optional frames must not be added.
@@ -198,10 +199,6 @@ impl Link {
     /// Whether `bytes` more can be queued without congesting the link.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         self.queued_bytes() + bytes <= OUTPUT_BYTES_MAX / 2
-    }
-
-    fn output(&self) -> MutexGuard<'_, Output> {
-        self.output.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -305,11 +302,11 @@ impl Link {
     }
 
     pub(crate) fn read_profile<T>(&self, read: fn(&Profile) -> T) -> Option<T> {
-        self.profile.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
+        self.profile.lock().as_ref().map(read)
     }
 
     pub(crate) fn set_profile(&self, profile: Profile) {
-        *self.profile.lock().unwrap_or_else(PoisonError::into_inner) = Some(profile);
+        *self.profile.lock() = Some(profile);
     }
 
     /// Whether the worker may have clients, unlike a job that only emits.

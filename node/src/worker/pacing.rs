@@ -5,11 +5,9 @@
 //!
 //! Invariant: only a handshake that reaches a worker uses up a rate.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::{sync, time::sleep};
 
 use crate::runtime::{
@@ -95,26 +93,22 @@ impl Pacing {
 
     /// Whether a held handshake may go to a worker before its next retry.
     pub(crate) fn allows_early(&self, now: Instant) -> bool {
-        early_rate().is_some_and(|rate| self.outage().early.wait(rate, 1, now).is_zero())
+        early_rate().is_some_and(|rate| self.outage.lock().early.wait(rate, 1, now).is_zero())
     }
 
     pub(crate) fn note_early(&self, now: Instant) {
         if let Some(rate) = early_rate() {
-            self.outage().early.charge(rate, 1, now);
+            self.outage.lock().early.charge(rate, 1, now);
         }
     }
 
     /// Whether handshakes should wait, because only `ready` of the `expected` processes are back from an outage.
     pub(crate) fn awaits_processes(&self, ready: usize, expected: usize, now: Instant) -> bool {
-        let seen_at = &mut self.outage().seen_at;
+        let seen_at = &mut self.outage.lock().seen_at;
         if ready == 0 {
             *seen_at = Some(now);
         }
         (1..expected).contains(&ready) && seen_at.is_some_and(|at| now < at + GATHER_TIME)
-    }
-
-    fn outage(&self) -> MutexGuard<'_, Outage> {
-        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

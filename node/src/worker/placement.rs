@@ -3,10 +3,9 @@
 //! Invariant: the links of one worker share a thread. A link that is being replaced therefore passes on its last commands
 //! before the new link passes on its first.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
 
 /// The shards of a node's workers.
 #[derive(Debug, Default)]
@@ -23,16 +22,12 @@ impl Placement {
 
     /// Assigns a link to its worker's shard. A new worker gets the shard with the fewest.
     pub(crate) fn assign(&self, worker: &str) -> Assignment<'_> {
-        let mut workers = self.workers();
+        let mut workers = self.workers.lock();
         let load = |shard: &usize| workers.values().filter(|(of, _)| of == shard).count();
         let idlest = (0..self.shards).min_by_key(load).unwrap_or(0);
         let (shard, links) = workers.entry(worker.to_owned()).or_insert((idlest, 0));
         *links += 1;
         Assignment { placement: self, worker: worker.to_owned(), shard: *shard }
-    }
-
-    fn workers(&self) -> MutexGuard<'_, HashMap<String, (usize, usize)>> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -51,7 +46,7 @@ impl Assignment<'_> {
 
 impl Drop for Assignment<'_> {
     fn drop(&mut self) {
-        self.placement.workers().retain(|worker, (_, links)| {
+        self.placement.workers.lock().retain(|worker, (_, links)| {
             *links -= usize::from(*worker == self.worker);
             *links > 0
         });

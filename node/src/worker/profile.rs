@@ -4,12 +4,9 @@
 //! - Once the cluster has had a worker with middleware or handlers, one without them gets clients only if it opts in.
 //! - All linked workers that state a path state the same one. The nodes' own path wins, also while its workers restart.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, fmt};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Socket.IO's default path, which a job has without meaning to serve it.
@@ -109,12 +106,12 @@ pub(crate) struct Facts(Mutex<BTreeSet<Fact>>);
 
 impl Facts {
     pub(crate) fn all(&self) -> Vec<Fact> {
-        self.set().iter().cloned().collect()
+        self.0.lock().iter().cloned().collect()
     }
 
     /// Returns whether any fact was new.
     pub(crate) fn extend(&self, facts: impl IntoIterator<Item = Fact>) -> bool {
-        let mut set = self.set();
+        let mut set = self.0.lock();
         let before = set.len();
         set.extend(facts.into_iter().take(FACTS_MAX.saturating_sub(before)));
         set.len() > before
@@ -128,7 +125,7 @@ impl Facts {
     }
 
     pub(crate) fn is_guarded(&self) -> bool {
-        self.set().contains(&Fact::Handlers)
+        self.0.lock().contains(&Fact::Handlers)
     }
 
     /// Whether a worker gets clients. `beside_unknown` is set while a worker without a profile serves them.
@@ -141,7 +138,7 @@ impl Facts {
         let node_path = trim(node_path);
         let is_stated = |path: &&str| *path != node_path && (profile.handlers || *path != DEFAULT_PATH);
         let Some(path) = self.path_of(profile).filter(is_stated) else { return Ok(()) };
-        let remembered = self.set().contains(&Fact::Path(node_path.to_owned())).then_some(node_path);
+        let remembered = self.0.lock().contains(&Fact::Path(node_path.to_owned())).then_some(node_path);
         let stated = others.iter().filter_map(|other| {
             self.path_of(other).filter(|path| other.handlers || *path != DEFAULT_PATH || *path == node_path)
         });
@@ -163,10 +160,6 @@ impl Facts {
     /// The worker's path, unless it is a job that has merely kept the default.
     fn path_of<'a>(&self, profile: &'a Profile) -> Option<&'a str> {
         profile.path.as_deref().map(trim).filter(|path| *path != DEFAULT_PATH || self.serves(profile, false))
-    }
-
-    fn set(&self) -> MutexGuard<'_, BTreeSet<Fact>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

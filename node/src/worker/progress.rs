@@ -8,10 +8,9 @@
 //! - The shards for an operation are chosen under the lock. So if a shard lists a room and then reads the link's
 //!   position, it receives every later operation on that room.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The progress of one link.
 #[derive(Debug, Default)]
@@ -19,7 +18,7 @@ pub(crate) struct Progress(Mutex<Routed>);
 
 impl Progress {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Routed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,12 +4,9 @@
 //! stock server. A client is known only by a hash of its address, so others can be delayed too, usually by half
 //! a second.
 
-use std::{
-    hash::BuildHasher as _,
-    net::IpAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{hash::BuildHasher as _, net::IpAddr, time::Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 const BUCKETS: u64 = 1024;
 
@@ -36,6 +33,6 @@ impl Reconnects {
 
     fn bucket(&self, address: IpAddr) -> MutexGuard<'_, Option<Instant>> {
         let hash = foldhash::fast::FixedState::default().hash_one(address);
-        self.0[usize::try_from(hash % BUCKETS).unwrap_or(0)].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[usize::try_from(hash % BUCKETS).unwrap_or(0)].lock()
     }
 }

@@ -3,10 +3,11 @@
 //! Invariant: a worker has at most one link here. A second one replaces the first.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -91,7 +92,7 @@ impl Registry {
     }
 
     pub(crate) fn continuity(&self) -> MutexGuard<'_, Continuity> {
-        self.continuity.lock().unwrap_or_else(PoisonError::into_inner)
+        self.continuity.lock()
     }
 
     pub(crate) fn tails(&self) -> &Tails {
@@ -224,7 +225,7 @@ impl Registry {
     }
 
     pub(crate) fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 
     /// Records that every worker that was running when this node started has linked or ended.

@@ -5,10 +5,11 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use crate::{config::Replay, formats::head::Head};
 
@@ -79,7 +80,7 @@ impl ReplayNames {
 
     /// Logs a reason once for each name.
     pub(crate) fn explain(&self, name: &str, why: Unstored) {
-        if self.explained.lock().unwrap_or_else(PoisonError::into_inner).insert((name.to_owned(), why)) {
+        if self.explained.lock().insert((name.to_owned(), why)) {
             tracing::warn!("{:?} is delivered but not stored for replay when it {}", name, why.as_str());
         }
     }

@@ -10,10 +10,10 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use crate::{config::Replay, files::durable, formats::head::Head};
 
@@ -36,7 +36,7 @@ pub(crate) struct RetainedNames {
 impl RetainedNames {
     /// Takes the floors of the previous start from `dir`, the folder of a store on disk.
     pub(crate) fn open(&self, config: &Replay, dir: Option<&Path>, now_ms: u64) {
-        let mut file = self.lock();
+        let mut file = self.file.lock();
         *file = dir.map(|dir| dir.join(FILE));
         let saved = file.as_ref().and_then(|file| serde_json::from_slice::<Floors>(&fs::read(file).ok()?).ok());
         let saved = saved.unwrap_or_default();
@@ -52,7 +52,7 @@ impl RetainedNames {
         peers: &(impl Iterator<Item = &'a Floors> + Clone),
         now_ms: u64,
     ) {
-        let file = self.lock();
+        let file = self.file.lock();
         let mut floors = Floors::clone(&self.floors.load());
         for name in peers.clone().flat_map(Floors::keys) {
             floors.entry(name.clone()).or_insert(INACTIVE);
@@ -83,10 +83,6 @@ impl RetainedNames {
     /// Every name that may have stored values.
     pub(crate) fn known(&self) -> Vec<String> {
         self.floors.load().keys().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<PathBuf>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn replace(&self, floors: Floors, file: Option<&Path>) {

@@ -6,10 +6,12 @@
 use std::{
     ops::BitOr,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
 };
+
+use parking_lot::Mutex;
 
 /// Room names share this many buckets.
 const BUCKETS: u32 = 1 << 18;
@@ -81,7 +83,7 @@ impl RoomIndex {
     }
 
     fn count(&self, shard: usize, change: impl FnOnce(usize) -> usize) {
-        if let Some(count) = self.counts.lock().unwrap_or_else(PoisonError::into_inner).get_mut(shard) {
+        if let Some(count) = self.counts.lock().get_mut(shard) {
             *count = change(*count);
             let others = self.wildcards.load(SeqCst) & !(1 << shard);
             self.wildcards.store(others | (u64::from(*count > 0) << shard), SeqCst);

@@ -8,11 +8,12 @@ pub(crate) mod removals;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::removals::{Missed, Record};
@@ -94,10 +95,6 @@ impl State {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A link's handle of a tail. The sender counts as linked until this is dropped.
 pub(crate) struct Tail {
     state: Arc<Mutex<State>>,
@@ -115,7 +112,7 @@ impl Tail {
         if !command.is_shared() {
             return;
         }
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.segments[1].frames.len() + bytes > SEGMENT_BYTES {
             state.rotate();
         }
@@ -136,7 +133,7 @@ impl Tail {
 
     /// Records that nothing up to `position` is missing.
     pub(crate) fn advance(&self, position: u64) {
-        lock(&self.state).end.last = position;
+        self.state.lock().end.last = position;
     }
 }
 
@@ -147,12 +144,12 @@ pub(crate) struct Tails(Mutex<BTreeMap<String, Arc<Mutex<State>>>>);
 impl Tails {
     /// Opens the tail of a link whose operations follow the position `after`.
     pub(crate) fn link(&self, sender: &str, after: u64, now: Instant) -> Tail {
-        let mut tails = lock(&self.0);
+        let mut tails = self.0.lock();
         let shared = tails.entry(sender.to_owned()).or_insert_with(|| {
             let ((segments, end, rooms, removals), seen) = (Default::default(), (0, now));
             Arc::new(Mutex::new(State { segments, end, rooms, removals, seen, linked_at: now, rotated_at: now }))
         });
-        let mut state = lock(shared);
+        let mut state = shared.lock();
         if after > state.end.last {
             state.end.last = after;
             state.rooms.forget_upto(after);
@@ -164,19 +161,19 @@ impl Tails {
 
     pub(crate) fn heads(&self, now: Instant) -> Vec<Head> {
         let head = |(sender, shared): (&String, &Arc<Mutex<State>>)| {
-            let state = lock(shared);
+            let state = shared.lock();
             let (start, visible, is_linked) = (state.rooms.start(), state.end.visible, Arc::strong_count(shared) > 1);
             let age =
                 if state.seen.0 == visible { now.saturating_duration_since(state.seen.1) } else { Duration::ZERO };
             (visible > start).then(|| Head { sender: sender.clone(), start, visible, age, is_linked })
         };
-        lock(&self.0).iter().filter_map(head).collect()
+        self.0.lock().iter().filter_map(head).collect()
     }
 
     /// For a peer that has a sender's operations up to the position `reached`.
     pub(crate) fn extract(&self, sender: &str, reached: u64, removals: Stamp) -> Option<Extract> {
-        let tails = lock(&self.0);
-        let state = lock(tails.get(sender)?);
+        let tails = self.0.lock();
+        let state = tails.get(sender)?.lock();
         let segments = &state.segments[usize::from(state.segments[1].after.last <= reached)..];
         let (after, lost) = (segments[0].after.last, segments[0].after.visible.max(state.rooms.start()));
         let frames = Vec::from_iter(segments.iter().map(|segment| &segment.frames[..])).concat().into();
@@ -185,16 +182,16 @@ impl Tails {
 
     /// A sender's removals after a position, or `None` if this node has no tail of it.
     pub(crate) fn removals(&self, sender: &str, after: u64) -> Option<Missed> {
-        let tails = lock(&self.0);
-        let state = lock(tails.get(sender)?);
+        let tails = self.0.lock();
+        let state = tails.get(sender)?.lock();
         Some(state.removals.since(after, state.end.last))
     }
 
     /// Drops old frames, and the tails whose links ended long ago.
     pub(crate) fn tick(&self, now: Instant) {
-        let (mut tails, mut ended) = (lock(&self.0), Vec::new());
+        let (mut tails, mut ended) = (self.0.lock(), Vec::new());
         for (sender, shared) in tails.iter() {
-            let mut state = lock(shared);
+            let mut state = shared.lock();
             if state.seen.0 != state.end.visible {
                 state.seen = (state.end.visible, now);
             }

@@ -13,26 +13,21 @@ use serde::Serialize;
 #[derive(Args, Serialize)]
 pub(crate) struct Options {
     /// The language of the application [default: both].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_parser = ["node", "python"])]
     language: Option<String>,
     /// Programs in each language. One in twenty also replaces an instance.
     #[arg(long, default_value_t = 1_000)]
     programs: u32,
     /// Further programs with a chain of causes and effects beside a stalled instance [default: half as many].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     chains: Option<u32>,
     /// Further programs with removals during a cut or a long pause. Fifty share each fault [default: half as many].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     cuts: Option<u32>,
     /// The modes to compare, of keep, mesh, routed and tcp [default: keep,mesh,routed].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     modes: Option<String>,
     /// Generates the programs of an earlier run [default: a random seed].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     seed: Option<u32>,
 }

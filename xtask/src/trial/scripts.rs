@@ -74,7 +74,7 @@ fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
     let argument = |(name, value): (&String, &serde_json::Value)| {
         format!("--{}={}", name.replace('_', "-"), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     };
-    Ok(options.as_object().into_iter().flatten().map(argument).collect())
+    Ok(options.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()).map(argument).collect())
 }
 
 /// Options of `cargo xtask trial any-node`.
@@ -131,11 +131,9 @@ pub(crate) struct Costs {
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
     /// The absolute path of an earlier `starling` binary, for the sides `before` and `mesh-before`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, requires = "before_tree")]
     before: Option<String>,
     /// The absolute path of the checkout with the built worker packages of that binary.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     before_tree: Option<String>,
 }
@@ -188,7 +186,6 @@ pub(crate) struct Routing {
     #[arg(long, default_value_t = 10)]
     kills: u32,
     /// The absolute path of another `starling` binary. Its cluster over QUIC replaces the other sides.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     against: Option<String>,
 }
@@ -345,7 +342,6 @@ pub(crate) struct ExpiredRooms {
 pub(crate) struct Overhead {
     /// A folder with the earlier `starling`, and its `worker` folder with the npm package built [default: this build,
     /// with the switch of bench/unobserved.patch if that is applied].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "FOLDER", value_parser = |path: &str| std::fs::canonicalize(path))]
     before: Option<std::path::PathBuf>,
     /// Each round starts new processes.

@@ -13,14 +13,12 @@ use serde::Serialize;
 #[derive(Args, Serialize)]
 pub(crate) struct Options {
     /// The language of the application [default: both].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_parser = ["node", "python"])]
     language: Option<String>,
     /// Sequences in each language.
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(1..))]
     sequences: u32,
     /// Generates the sequences of an earlier run [default: a random seed].
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     seed: Option<u32>,
 }

@@ -6,12 +6,9 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use mesh::verifier::{CertificateRule, Verifier};
 use ring::hmac;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{verify_tls12_signature, verify_tls13_signature},
-};
+use rustls::{CertificateError, ClientConfig, Error};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
@@ -32,10 +29,11 @@ pub(crate) struct PeerProbe {
 
 impl PeerProbe {
     pub(super) fn new(keys: &[HeldKey; 2], own: CertificateDer<'static>, port_offset: u16) -> Result<PeerProbe, Error> {
+        let verifier = Verifier(Tags(keys.each_ref().map(tag_key)), provider().signature_verification_algorithms);
         let config = ClientConfig::builder_with_provider(Arc::new(provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Tags(keys.each_ref().map(tag_key))))
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
         Ok(PeerProbe { connector: Arc::new(config).into(), own, port_offset })
     }
@@ -55,40 +53,16 @@ impl PeerProbe {
 #[derive(Debug)]
 struct Tags([hmac::Key; 2]);
 
-impl ServerCertVerifier for Tags {
-    fn verify_server_cert(
+impl CertificateRule for Tags {
+    fn check(
         &self,
-        certificate: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let (signed, tags) = certificate.split_last_chunk::<SIGNATURE_BYTES>().ok_or(CertificateError::BadEncoding)?;
+        leaf: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: UnixTime,
+    ) -> Result<(), Error> {
+        let (signed, tags) = leaf.split_last_chunk::<SIGNATURE_BYTES>().ok_or(CertificateError::BadEncoding)?;
         let is_valid = |tag| self.0.iter().any(|key| hmac::verify(key, signed, tag).is_ok());
-        let has_secret = tags.chunks(SIGNATURE_BYTES / 2).any(is_valid);
-        has_secret.then(ServerCertVerified::assertion).ok_or_else(|| CertificateError::BadSignature.into())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &provider().signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &provider().signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ED25519]
+        tags.chunks(SIGNATURE_BYTES / 2).any(is_valid).ok_or(CertificateError::BadSignature.into())
     }
 }

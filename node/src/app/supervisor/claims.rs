@@ -8,9 +8,10 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::site::Site;
@@ -120,7 +121,7 @@ impl Claims {
         pages.iter().for_each(|pages| node.application.add_early_pages(pages));
         let grant = Arc::new(Grant { claim, pages });
         let all = held.iter().chain([&grant]).map(Arc::downgrade).collect();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = all;
+        *self.0.lock() = all;
         Some(grant)
     }
 
@@ -130,6 +131,6 @@ impl Claims {
     }
 
     fn held(&self) -> Vec<Arc<Grant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -9,11 +9,12 @@ use std::{
     collections::HashMap,
     io,
     net::Ipv4Addr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -99,7 +100,7 @@ impl Control {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;
         let (token, members) = (format!("{:032x}", u128::from_le_bytes(random)), Arc::default());
-        let mut executions = self.executions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut executions = self.executions.lock();
         executions.retain(|_, members| members.strong_count() > 0);
         executions.insert(token.clone(), Arc::downgrade(&members));
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
@@ -107,11 +108,11 @@ impl Control {
 
     /// The variable with which a new process keeps its clients waiting until it has its predecessor's listener.
     pub(super) fn expected_listener(&self) -> Option<(&'static str, &'static str)> {
-        self.connection_listener.lock().unwrap_or_else(PoisonError::into_inner).map(|it| ("STARLING_RUN_LISTENER", it))
+        self.connection_listener.lock().map(|it| ("STARLING_RUN_LISTENER", it))
     }
 
     fn note_listener(&self, namespace: Option<&'static str>) {
-        *self.connection_listener.lock().unwrap_or_else(PoisonError::into_inner) = namespace;
+        *self.connection_listener.lock() = namespace;
     }
 
     pub(super) fn has_plain_execution(&self) -> bool {
@@ -135,7 +136,7 @@ impl Control {
     }
 
     fn running(&self) -> Vec<Arc<Members>> {
-        self.executions.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
+        self.executions.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) async fn serve(&self) -> ! {
@@ -159,7 +160,7 @@ impl Control {
     }
 
     fn execution(&self, token: &str) -> Result<Arc<Members>, &'static str> {
-        let executions = self.executions.lock().unwrap_or_else(PoisonError::into_inner);
+        let executions = self.executions.lock();
         executions.get(token).and_then(Weak::upgrade).ok_or("its token is unknown")
     }
 

@@ -7,10 +7,10 @@ use std::{
     fs::File,
     io::Read as _,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{environment::Environment, group::Processes, members::Members, objections, preload, workers::Workers};
@@ -37,7 +37,7 @@ impl EnvFiles {
         let mut names = names_in(&read(&environment.folders().running.join(CUSTOMARY_FILE)));
         names.retain(|name| environment.variable(name).is_none());
         let unread = lacking(&node.settings().config, &names);
-        let previous = std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), unread.clone());
+        let previous = std::mem::replace(&mut *self.0.lock(), unread.clone());
         if !unread.is_empty() && unread != previous {
             tracing::warn!("the node does not read {CUSTOMARY_FILE}: if it should apply, set {unread} {REMEDY}");
         }

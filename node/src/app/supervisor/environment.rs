@@ -9,13 +9,11 @@ use std::{
     io::{self, IsTerminal},
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use anyhow::{Context as _, anyhow};
+use parking_lot::Mutex;
 use tokio::process::Command;
 
 use super::{directory, facts, own_processes, preload, private_port::PrivatePort};
@@ -63,12 +61,12 @@ impl Environment {
     }
 
     pub(super) fn folders(&self) -> Folders {
-        self.source().folders.clone()
+        self.source.lock().folders.clone()
     }
 
     /// Begins a deploy. Returns the previous state.
     pub(super) fn update(&self, Update { directory, variables }: Update) -> Source {
-        let mut source = self.source();
+        let mut source = self.source.lock();
         let before = source.clone();
         if let Some(variables) = variables {
             source.variables.retain(|name, _| is_of_manager(name));
@@ -81,19 +79,19 @@ impl Environment {
     }
 
     pub(super) fn restore(&self, before: Source) {
-        *self.source() = before;
+        *self.source.lock() = before;
     }
 
     /// The names of the variables that an update would remove.
     pub(super) fn removed_by(&self, update: &Update) -> Vec<String> {
         let Some(new) = &update.variables else { return Vec::new() };
         let is_removed = |name: &&OsString| !is_of_manager(name) && !new.iter().any(|(kept, _)| kept == *name);
-        self.source().variables.keys().filter(is_removed).map(|name| name.to_string_lossy().into_owned()).collect()
+        self.source.lock().variables.keys().filter(is_removed).map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
     /// The value of one of the operator's variables.
     pub(super) fn variable(&self, name: &str) -> Option<OsString> {
-        self.source().variables.get(OsStr::new(name)).cloned()
+        self.source.lock().variables.get(OsStr::new(name)).cloned()
     }
 
     /// The value of the operator's variable `PORT`.
@@ -127,7 +125,7 @@ impl Environment {
     ) -> anyhow::Result<(Command, Option<PrivatePort>)> {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
-        let Source { folders: Folders { followed, .. }, mut variables } = self.source().clone();
+        let Source { folders: Folders { followed, .. }, mut variables } = self.source.lock().clone();
         let given: Vec<OsString> = variables.keys().cloned().collect();
         if config.secret().is_some() {
             variables.retain(|name, _| SECRET_VARIABLES.iter().all(|secret| name != secret));
@@ -171,10 +169,6 @@ impl Environment {
             moved.filter(|moved| moved.is_dir()).unwrap_or(entry)
         };
         env::join_paths(env::split_paths(path).map(follow)).ok()
-    }
-
-    fn source(&self) -> MutexGuard<'_, Source> {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,10 +7,10 @@ use std::{
     collections::BTreeSet,
     io,
     process::{ExitStatus, Stdio},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, WaitOptions, getpgid, kill_process, kill_process_group, waitpid};
 use tokio::{
     process::{Child, Command},
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 static COMMANDS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 fn commands() -> MutexGuard<'static, BTreeSet<u32>> {
-    COMMANDS.lock().unwrap_or_else(PoisonError::into_inner)
+    COMMANDS.lock()
 }
 
 /// Signals the first process of each running command.

@@ -5,12 +5,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, OnceLock, PoisonError,
+        OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
@@ -158,7 +159,7 @@ impl Members {
 
     /// Returns whether the objection should be reported.
     pub(super) fn note_objection(&self, reason: &str) -> bool {
-        let mut all = self.objections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.objections.lock();
         let is_new = all.len() < OBJECTIONS_MAX && all.iter().all(|known| known != reason);
         all.extend(is_new.then(|| reason.to_owned()));
         is_new

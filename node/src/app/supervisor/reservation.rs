@@ -2,8 +2,7 @@
 //!
 //! Invariant: the port is free before the supervisor replies to any request of a worker package.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use socket2::Socket;
 
 use crate::net::dual_stack::occupy;
@@ -21,7 +20,7 @@ struct State {
 impl Reservation {
     /// Records why the command lacks the package, and takes `port` if that is free.
     pub(super) fn hold(&self, reason: &str, port: Option<u16>) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if !state.has_ended {
             state.reason = Some(reason.to_owned());
             state.socket = state.socket.take().or_else(|| occupy(port?).ok());
@@ -30,21 +29,17 @@ impl Reservation {
 
     /// Frees the port. With `is_final`, it is never taken again.
     pub(super) fn release(&self, is_final: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         *state = State { has_ended: state.has_ended || is_final, ..State::default() };
     }
 
     /// Whether a preload has sent a request about a port, or the execution serves or has ended.
     pub(super) fn has_ended(&self) -> bool {
-        self.state().has_ended
+        self.0.lock().has_ended
     }
 
     /// Why the command lacks the package, if it does.
     pub(super) fn reason(&self) -> Option<String> {
-        self.state().reason.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().reason.clone()
     }
 }

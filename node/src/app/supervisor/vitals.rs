@@ -4,12 +4,9 @@
 //! - One crash with a quick restart is no trouble, because requests wait meanwhile.
 //! - Trouble fails readiness only if no other process serves this node's visitors.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::state::{NodeState, health::ApplicationTrouble};
@@ -94,7 +91,7 @@ impl Troubles {
     }
 
     pub(super) fn report(&self, node: &NodeState, runner: u16, vitals: &Vitals) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.remove(&runner);
         all.extend(vitals.trouble(Instant::now()).map(|why| (runner, why)));
         let is_served =

@@ -1,11 +1,8 @@
 //! The workers of one execution, as the node sees them: whether they serve, and how their clients leave.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout, timeout_at},
@@ -51,7 +48,7 @@ impl<'a> Workers<'a> {
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
         let (members, mut links) = (self.members.all(), self.node.workers.links());
         links.retain(|link| members.contains_key(&link.hello().id));
-        let mut linked = self.linked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut linked = self.linked.lock();
         linked.retain(|id| members.contains_key(id));
         linked.extend(links.iter().map(|link| link.hello().id.clone()));
         links
@@ -106,7 +103,7 @@ impl<'a> Workers<'a> {
     /// Whether `condition` holds for every worker except those whose link is silent or has ended.
     fn all_responsive(&self, condition: impl Fn(&Member) -> bool) -> bool {
         let links = self.links();
-        let linked = self.linked.lock().unwrap_or_else(PoisonError::into_inner);
+        let linked = self.linked.lock();
         let responds = |id: &String| links.iter().any(|link| link.hello().id == *id && !link.is_silent());
         self.members.all().iter().all(|(id, member)| condition(member) || (linked.contains(id) && !responds(id)))
     }

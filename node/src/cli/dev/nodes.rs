@@ -5,9 +5,9 @@
 //!   cannot kill two nodes.
 //! - This module never signals a process. It notifies the task that supervises the process.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -75,7 +75,7 @@ impl Nodes {
         let index = (0..).zip(&self.kills).map(|(index, _)| index).find(|index| Plan::name(*index) == name);
         let unknown = || KillError::Unknown(name.chars().take(64).collect());
         let index = index.ok_or_else(unknown)?;
-        let mut processes = self.lock();
+        let mut processes = self.processes.lock();
         if let Some(absent) = (0..).zip(processes.iter()).find(|(_, process)| process.state != State::Serving) {
             return Err(KillError::Busy(Plan::name(absent.0)));
         }
@@ -91,7 +91,7 @@ impl Nodes {
 
     /// Records the state of a node's process.
     pub(super) fn set_state(&self, index: u16, state: State, pid: Option<u32>) {
-        let mut processes = self.lock();
+        let mut processes = self.processes.lock();
         if let Some(process) = processes.get_mut(usize::from(index)) {
             let back_at = process.restart_at.filter(|_| state == State::Killed);
             *process = Process { state, pid, restart_at: back_at, ..*process };
@@ -107,24 +107,20 @@ impl Nodes {
 
     /// All processes, by node index.
     pub(super) fn all(&self) -> Vec<Process> {
-        self.lock().clone()
+        self.processes.lock().clone()
     }
 
     pub(super) fn state(&self, index: u16) -> Option<State> {
-        self.lock().get(usize::from(index)).map(|process| process.state)
+        self.processes.lock().get(usize::from(index)).map(|process| process.state)
     }
 
     /// Returns when every node is serving. Never returns if a node exits first. Cancel safe.
     pub(super) async fn all_serve(&self) {
         let mut changes = self.changes.subscribe();
-        while self.lock().iter().any(|process| process.state != State::Serving) {
+        while self.processes.lock().iter().any(|process| process.state != State::Serving) {
             // This cannot fail, because `self` holds the sender.
             let _ = changes.changed().await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Process>> {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,15 +7,13 @@
 //! - The command ends immediately if this node shuts down or the membership changes, because its plan is then out of
 //!   date.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use mesh::{
     NodeId,
     wire::request::{Balance, RebalanceProgress},
 };
+use parking_lot::Mutex;
 use protocol::engine::session::CloseReason;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -77,16 +75,16 @@ impl Rebalancer {
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
-        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.state.lock())
     }
 
     /// Accesses the state of the rounds that this node coordinates.
     pub(super) fn rounds<T>(&self, access: impl FnOnce(&mut Tally) -> T) -> T {
-        access(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.tally.lock())
     }
 
     pub(super) fn watch<T>(&self, access: impl FnOnce(&mut Watch) -> T) -> T {
-        access(&mut self.watch.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.watch.lock())
     }
 
     pub(super) fn standing(&self) -> Standing {

@@ -5,7 +5,7 @@
 //! - Nothing is polled while no page is connected.
 //! - Taking a snapshot completes in bounded time, even if other nodes do not reply.
 
-use std::{mem, sync::Arc, sync::PoisonError, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use tokio::{sync::oneshot, time::timeout};
 
@@ -43,7 +43,7 @@ pub(crate) async fn serve_pages(context: &Arc<Context>, visits: &AdminUiClients,
             // Poll after the interval, or earlier if a refresh was requested.
             let _ = timeout(POLL_INTERVAL, visits.refresh.notified()).await;
         }
-        let new_sockets = mem::take(&mut *visits.new_sockets.lock().unwrap_or_else(PoisonError::into_inner));
+        let new_sockets = mem::take(&mut *visits.new_sockets.lock());
         pages.extend(new_sockets.into_iter().map(|socket| (socket, PageState::default())));
         if pages.is_empty() {
             continue;

@@ -10,11 +10,11 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use mesh::{MemberState, NodeId, View};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::{
@@ -58,7 +58,7 @@ struct PeerBackup {
 
 impl PeerBackups {
     fn apply(&self, from: NodeId, BackupUpdate { generation, first, here, gone }: BackupUpdate, now: Instant) {
-        let mut backups = self.lock();
+        let mut backups = self.0.lock();
         let others: usize = backups.values().map(|backup| backup.sockets.len()).sum();
         let new = || PeerBackup { sockets: HashMap::new(), updated_at: now, down_since: None };
         let backup = backups.entry((from, generation)).or_insert_with(new);
@@ -79,7 +79,7 @@ impl PeerBackups {
     /// Removes the backups of nodes that have been down for `grace` and returns their sockets. Also discards stale
     /// backups of live nodes.
     fn take_lost(&self, view: &View, grace: Duration, now: Instant) -> Vec<SocketRecord> {
-        let mut backups = self.lock();
+        let mut backups = self.0.lock();
         let mut lost = Vec::new();
         backups.retain(|(node, generation), backup| {
             if is_alive(view, *node, *generation) {
@@ -94,10 +94,6 @@ impl PeerBackups {
             !over
         });
         lost
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(NodeId, u64), PeerBackup>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -205,6 +201,6 @@ mod tests {
         let (backups, start) = (PeerBackups::default(), clock::now());
         backups.apply(NodeId(1), part(true, &["a"], &[]), start);
         assert_eq!(backups.take_lost(&view(7, MemberState::Alive), GRACE, start + STALE_AFTER), []);
-        assert!(backups.lock().is_empty());
+        assert!(backups.0.lock().is_empty());
     }
 }

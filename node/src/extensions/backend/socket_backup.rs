@@ -11,12 +11,12 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use bytestring::ByteString;
 use mesh::{MemberState, NodeId, View};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Notify, watch},
@@ -87,7 +87,7 @@ impl SocketBackup {
         if self.is_disabled() {
             return;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let entry = Entry { namespace: namespace.clone(), user: user.map(ByteString::from), references: 0 };
         state.sockets.entry(id.clone()).or_insert(entry).references += 1;
         state.changes.insert(id.clone());
@@ -98,7 +98,7 @@ impl SocketBackup {
 
     /// Removes sockets whose disconnect events were delivered or dropped.
     pub(super) fn remove<'a>(&self, gone: impl Iterator<Item = &'a ByteString>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let before = state.change_count;
         for id in gone {
             let Some(entry) = state.sockets.get_mut(id) else { continue };
@@ -116,7 +116,7 @@ impl SocketBackup {
 
     /// Waits until the backup node has acknowledged all changes so far, for at most `BACKUP_TIMEOUT`.
     pub(super) async fn wait_replicated(&self) {
-        let change_count = self.state().change_count;
+        let change_count = self.state.lock().change_count;
         let mut acked = self.acked.subscribe();
         let _ = timeout(BACKUP_TIMEOUT, acked.wait_for(|acked| *acked >= change_count)).await;
     }
@@ -128,19 +128,19 @@ impl SocketBackup {
 
     /// Marks all changes as acknowledged while there is no backup node. The next backup node receives the full list.
     fn skip_pending(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.changes.clear();
         self.acked.send_replace(state.change_count);
     }
 
     fn resend_all(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.changes = state.sockets.keys().cloned().collect();
     }
 
     /// Takes the next batch of changes. If no more remain, also returns the total number of changes.
     fn next_update(&self, generation: u64, first: bool) -> (BackupUpdate, Option<u64>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut part = BackupUpdate { generation, first, ..BackupUpdate::default() };
         for _ in 0..UPDATE_CHANGES_MAX {
             let Some(id) = state.changes.pop_first() else { break };
@@ -170,10 +170,6 @@ impl SocketBackup {
                 return true;
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, BackupState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -240,7 +236,7 @@ mod tests {
         assert_eq!(part(&backup), (vec!["a".to_owned()], vec![], Some(3)));
         backup.remove([&a, &b, &a].into_iter());
         assert_eq!(part(&backup), (vec![], vec!["a".to_owned(), "b".to_owned()], Some(5)));
-        assert!(backup.state().sockets.is_empty());
+        assert!(backup.state.lock().sockets.is_empty());
     }
 
     #[test]

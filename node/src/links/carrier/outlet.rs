@@ -4,11 +4,11 @@ use std::{
     future::{pending, poll_fn},
     io,
     pin::Pin,
-    sync::{Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, Waker, ready},
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncWrite as _, WriteHalf},
     sync::Notify,
@@ -52,12 +52,12 @@ impl Outlet {
     }
 
     pub(super) fn with_outbox<T>(&self, change: impl FnOnce(&mut Outbox) -> T) -> T {
-        change(&mut self.state().outbox)
+        change(&mut self.state.lock().outbox)
     }
 
     /// Writes the bytes that are due, and leaves the others to the task.
     pub(super) fn flush(&self, hold: Duration, now: Instant) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.outbox.phase() == Phase::Overflowed {
             return self.abort();
         }
@@ -77,14 +77,14 @@ impl Outlet {
 
     /// Writes what [`Outlet::flush`] has left, and the end of the stream. Returns only if the stream fails.
     pub(super) async fn write(&self, stream: WriteHalf<QuicStream>, mesh: &Mesh) -> io::Result<()> {
-        self.state().stream = Some(stream);
+        self.state.lock().stream = Some(stream);
         loop {
             self.has_work.notified().await;
-            let delay = self.state().task_delay.unwrap_or_default();
+            let delay = self.state.lock().task_delay.unwrap_or_default();
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            if poll_fn(|cx| mesh.transmit(|_| self.state().poll_drain(cx))).await? == Phase::Finishing {
+            if poll_fn(|cx| mesh.transmit(|_| self.state.lock().poll_drain(cx))).await? == Phase::Finishing {
                 return pending().await;
             }
         }
@@ -94,33 +94,33 @@ impl Outlet {
     pub(super) fn report_stall(&self, is_stalled: bool) {
         let mut frame = Vec::new();
         Event::Stalled(is_stalled).encode(&mut frame);
-        self.state().outbox.push(frame.into(), false);
+        self.state.lock().outbox.push(frame.into(), false);
         self.has_work.notify_one();
     }
 
     /// Passes on a ping that shows the peer that the worker has outlived its last frames.
     pub(super) fn note_worker_ping(&self) {
-        if std::mem::take(&mut self.state().owes_ping) {
+        if std::mem::take(&mut self.state.lock().owes_ping) {
             self.report_stall(false);
         }
     }
 
     /// Records that the peer has sent bytes.
     pub(super) fn note_received(&self, has_frames_for_worker: bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.awaits_reply = false;
         state.owes_ping |= has_frames_for_worker;
     }
 
     /// Whether the peer must send at least a ping.
     pub(super) fn awaits_reply(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.awaits_reply || state.is_blocked
     }
 
     /// Ends the stream after the bytes that wait.
     pub(super) fn finish(&self) {
-        self.state().outbox.finish();
+        self.state.lock().outbox.finish();
         self.has_work.notify_one();
     }
 
@@ -140,11 +140,7 @@ impl Outlet {
     /// Drops the stream, and the bytes that wait.
     pub(super) fn close(&self) {
         self.abort();
-        *self.state() = State::default();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.state.lock() = State::default();
     }
 }
 

@@ -5,12 +5,10 @@
 //! - A batch is submitted after the nodes that keep up have received it. If this node then fails, the emitter's retry finds the
 //!   batch's place on another, so its messages have the same ids and the owners drop them as duplicates.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use bytes::Buf;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
@@ -53,7 +51,7 @@ fn publish(broadcast: Broadcast, number: u64, submit: Option<u32>) -> Command {
 /// Runs the jobs until their queue closes.
 pub(super) async fn run(context: &Context, link: &Arc<Link>, jobs: &mut mpsc::UnboundedReceiver<Job>) {
     let waiting = Mutex::new(HashMap::new());
-    let waiting = || waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let waiting = || waiting.lock();
     let submit = async {
         let (mut dispatcher, mut request) = (Dispatcher::for_emitters(context, link.clone()), 0_u32);
         while let Some(Job { messages, start, outcomes }) = jobs.recv().await {

@@ -8,12 +8,10 @@
 //! - A listed name stays listed, unless its class is full and it has had no event for an hour.
 //! - While the hidden rows are full, a new name costs no lock.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arc_swap::{ArcSwap, Cache};
+use parking_lot::Mutex;
 
 use super::{OTHER, Row, client_names::ClientNames};
 use crate::metrics::Direction;
@@ -140,7 +138,7 @@ impl Default for EventNames {
 impl EventNames {
     /// Lists a name for which the application has a handler, if possible, and returns the row that counts it.
     pub(crate) fn declare(&self, name: &str) -> Arc<Row> {
-        let table = &mut *self.table();
+        let table = &mut *self.table.lock();
         if is_valid(name) && table.insert(name, Class::Handled) {
             self.publish(table);
         }
@@ -157,7 +155,7 @@ impl EventNames {
 
     /// The listed rows by name, and then that of [`OTHER`].
     pub(crate) fn listed(&self) -> Vec<Arc<Row>> {
-        let table = self.table();
+        let table = self.table.lock();
         let rows = table.entries.values().map(|entry| &entry.row).filter(|row| row.is_listed());
         rows.chain([&self.other]).cloned().collect()
     }
@@ -170,7 +168,7 @@ impl EventNames {
 
     /// Ends a second. Returns the new names of sent events, which the caller must pass to [`EventNames::decide`].
     pub(crate) fn review(&self) -> Vec<String> {
-        let table = &mut *self.table();
+        let table = &mut *self.table.lock();
         let (before, mut candidates) = (table.sizes, Vec::new());
         table.retired.retain(|row| {
             let is_in_use = Arc::strong_count(row) > 1;
@@ -210,7 +208,7 @@ impl EventNames {
 
     /// Lists a name that [`EventNames::review`] has returned, unless a client of another node has chosen it.
     pub(crate) fn decide(&self, name: &str, is_from_client: bool) {
-        let table = &mut *self.table();
+        let table = &mut *self.table.lock();
         let Some(entry) = table.entries.get_mut(name.as_bytes()).filter(|entry| !entry.row.is_listed()) else { return };
         if !is_from_client {
             entry.list(Class::Emitted, &mut table.sizes);
@@ -222,7 +220,7 @@ impl EventNames {
 
     /// Adds a hidden row if there is room, and returns the row that counts the name.
     fn add_hidden(&self, name: &str, class: Class) -> Arc<Row> {
-        let table = &mut *self.table();
+        let table = &mut *self.table.lock();
         if table.insert(name, class) {
             self.publish(table);
         }
@@ -232,10 +230,6 @@ impl EventNames {
     fn publish(&self, table: &Table) {
         let rows = table.entries.iter().map(|(name, entry)| (name.clone(), entry.row.clone())).collect();
         self.index.store(Arc::new(Index { rows, sizes: table.sizes }));
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

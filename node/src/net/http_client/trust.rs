@@ -3,14 +3,10 @@
 
 use std::{path::Path, sync::Arc};
 
+use mesh::verifier::{CertificateRule, Verifier};
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, OtherError, RootCertStore,
-    SignatureScheme, WantsVerifier,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
+    CertificateError, ClientConfig, ConfigBuilder, Error, OtherError, RootCertStore, WantsVerifier,
+    client::{WebPkiServerVerifier, danger::ServerCertVerifier as _, verify_server_name},
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
@@ -26,7 +22,7 @@ pub(crate) fn tls(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
         let roots = or_built_in(rustls_native_certs::load_native_certs().certs);
         return Ok(builder()?.with_root_certificates(roots).with_no_client_auth());
     };
-    let verifier = Arc::new(CaFile::read(file)?);
+    let verifier = Arc::new(Verifier(CaFile::read(file)?, provider().signature_verification_algorithms));
     Ok(builder()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
@@ -75,55 +71,31 @@ impl CaFile {
     }
 }
 
-impl ServerCertVerifier for CaFile {
-    fn verify_server_cert(
+impl CertificateRule for CaFile {
+    fn check(
         &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let error = match self.standard.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            Ok(verified) => return Ok(verified),
-            Err(error) => error,
-        };
+    ) -> Result<(), Error> {
+        let Err(error) = self.standard.verify_server_cert(leaf, chain, name, &[], now) else { return Ok(()) };
         // webpki checks the validity period first, so `CaUsedAsEndEntity` implies that the certificate is within it.
         let is_authority = matches!(&error, Error::InvalidCertificate(CertificateError::Other(OtherError(why)))
             if matches!(why.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)));
-        if !is_authority || !self.certificates.iter().any(|own| own.as_ref() == certificate.as_ref()) {
+        if !is_authority || !self.certificates.iter().any(|own| own.as_ref() == leaf.as_ref()) {
             return Err(error);
         }
-        match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
+        match verify_server_name(&ParsedCertificate::try_from(leaf)?, name) {
             // Accept a certificate without alternative names for any host, since the operator put this exact
             // certificate in `ca_file`.
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }))
-                if presented.is_empty() => {}
-            verdict => verdict?,
+                if presented.is_empty() =>
+            {
+                Ok(())
+            }
+            verdict => verdict,
         }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
     }
 }
 
@@ -147,7 +119,7 @@ mod tests {
         std::fs::write(file.path(), format!("\u{feff}{}", trusted.pem())).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
         let host = ServerName::try_from(host).unwrap();
-        CaFile::read(file.path()).unwrap().verify_server_cert(shown.der(), &[], &host, &[], now).is_ok()
+        CaFile::read(file.path()).unwrap().check(shown.der(), &[], &host, now).is_ok()
     }
 
     #[test]

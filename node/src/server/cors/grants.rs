@@ -5,12 +5,10 @@
 //!
 //! Invariant: one client's handshake never narrows the headers that other clients of its origin need.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use parking_lot::Mutex;
 
 const ORIGINS_MAX: usize = 1_024;
 /// The most bytes of one origin and its headers.
@@ -34,7 +32,7 @@ impl Grants {
         let headers = response.into_iter().flatten().filter(|(name, _)| is_cors(name));
         let grant: Grant = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
         let bytes: usize = grant.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        let (origin, mut table) = (key(origin), self.table());
+        let (origin, mut table) = (key(origin), self.0.lock());
         let earlier = table.by_origin.get(origin).map(breadth);
         let is_full = earlier.is_none() && table.by_origin.len() == ORIGINS_MAX;
         if response.is_none() || is_full || origin.len() + bytes > GRANT_BYTES_MAX {
@@ -46,7 +44,7 @@ impl Grants {
 
     /// Adds the headers to a response of the node's own. `is_remote` is set if another node has opened the session.
     pub(in crate::server) fn apply(&self, origin: Option<&HeaderValue>, is_remote: bool, response: &mut HeaderMap) {
-        let table = self.table();
+        let table = self.0.lock();
         let grant = table.by_origin.get(key(origin));
         for (name, value) in grant.into_iter().flatten() {
             response.append(name, value.clone());
@@ -58,10 +56,6 @@ impl Grants {
             response.append(header::VARY, HeaderValue::from_static("Origin"));
             super::allow_origin(origin, response);
         }
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -109,7 +103,7 @@ mod tests {
         for number in 0..=ORIGINS_MAX {
             grants.record(Some(&number.into()), Some(&HeaderMap::new()));
         }
-        assert_eq!(grants.table().by_origin.len(), ORIGINS_MAX);
+        assert_eq!(grants.0.lock().by_origin.len(), ORIGINS_MAX);
         assert_eq!(polled(&grants, false)[header::ACCESS_CONTROL_ALLOW_ORIGIN], FRONT);
     }
 }

@@ -5,7 +5,7 @@
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, TcpListener},
-    sync::{self, Arc, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -25,7 +25,7 @@ pub(crate) struct ApplicationPorts {
     /// Locked while the shards may still listen at an address that has left `open`.
     closing: Mutex<()>,
     /// A port whose interfaces the application has yet to choose.
-    reserved: sync::Mutex<Option<(u16, Socket)>>,
+    reserved: parking_lot::Mutex<Option<(u16, Socket)>>,
 }
 
 /// One such address. A shard keeps its copy of `listener` for as long as it accepts there.
@@ -43,16 +43,16 @@ impl ApplicationPorts {
 
     /// Holds a port without listening there, until it is added or closed. If it is taken, the application reports that.
     pub(crate) fn reserve(&self, port: u16) {
-        *self.reserved() = dual_stack::occupy(port).ok().map(|socket| (port, socket));
+        *self.reserved.lock() = dual_stack::occupy(port).ok().map(|socket| (port, socket));
     }
 
     pub(crate) fn reserved_port(&self) -> Option<u16> {
-        self.reserved().as_ref().map(|(port, _)| *port)
+        self.reserved.lock().as_ref().map(|(port, _)| *port)
     }
 
     /// Also listens at `binding`, unless the node does so already.
     pub(crate) fn add(&self, binding: Binding) -> io::Result<()> {
-        self.reserved().take_if(|(port, _)| *port == binding.address.port());
+        self.reserved.lock().take_if(|(port, _)| *port == binding.address.port());
         if self.open.borrow().iter().all(|own| own.binding != binding) {
             let listener = Arc::new(dual_stack::bind(binding)?);
             self.open.send_modify(|all| all.push(ApplicationPort { binding, listener }));
@@ -62,7 +62,7 @@ impl ApplicationPorts {
 
     /// Closes the addresses that match, and completes when they and those of earlier calls are free.
     pub(crate) async fn close(&self, matches: impl Fn(&Binding) -> bool) {
-        self.reserved().take_if(|(port, _)| matches(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, *port)).into()));
+        self.reserved.lock().take_if(|(port, _)| matches(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, *port)).into()));
         let mut closed = Vec::new();
         self.open.send_if_modified(|all| {
             closed.extend(all.extract_if(.., |own| matches(&own.binding)));
@@ -87,10 +87,6 @@ impl ApplicationPorts {
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<ApplicationPort>> {
         self.open.subscribe()
-    }
-
-    fn reserved(&self) -> MutexGuard<'_, Option<(u16, Socket)>> {
-        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,10 @@
 use std::{
     collections::{HashMap, HashSet},
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 const BATCH: usize = 1_024;
 /// The longest time between two copies of a broadcast.
@@ -38,7 +39,7 @@ impl Repeats {
     /// Records a worker's broadcast. Returns true for the one that shows that the workers repeat each other.
     pub(crate) fn note(&self, worker: &str, broadcast: impl Hash, now: Instant) -> bool {
         let (worker, broadcast) = (hash(worker), hash(broadcast));
-        let State { batch, is_found } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let State { batch, is_found } = &mut *self.0.lock();
         if *is_found {
             return false;
         }

@@ -1,10 +1,8 @@
 //! How the application shares its rooms, as `starling status` shows it.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::time::Instant;
 
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,41 +43,37 @@ struct State {
 
 impl Sharing {
     pub(crate) fn set_stock(&self, reason: &str) {
-        let report = &mut self.state().report;
+        let report = &mut self.0.lock().report;
         (report.stock_because, report.adapter) = (Some(reason.to_owned()), None);
     }
 
     pub(crate) fn is_stock(&self) -> bool {
-        self.state().report.stock_because.is_some()
+        self.0.lock().report.stock_because.is_some()
     }
 
     /// Records that the application has read the room table of one process. Returns whether that is new.
     pub(crate) fn note_read_rooms(&self) -> bool {
-        !std::mem::replace(&mut self.state().has_read_rooms, true)
+        !std::mem::replace(&mut self.0.lock().has_read_rooms, true)
     }
 
     /// Returns whether that was a change.
     pub(crate) fn set_adapter(&self, adapter: &AdapterUse) -> bool {
-        let report = &mut self.state().report;
+        let report = &mut self.0.lock().report;
         report.stock_because = None;
         report.adapter.replace(adapter.clone()).as_ref() != Some(adapter)
     }
 
     pub(crate) fn note_received(&self, messages: u64, now: Instant) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.report.received = state.report.received.saturating_add(messages);
         state.last_received = Some(now);
     }
 
     /// `None` until a process has reported how it serves.
     pub(crate) fn report(&self, now: Instant) -> Option<SharingReport> {
-        let State { report, last_received, .. } = &*self.state();
+        let State { report, last_received, .. } = &*self.0.lock();
         let received_ago_s = last_received.map(|last| now.saturating_duration_since(last).as_secs());
         let is_known = report.stock_because.is_some() || report.adapter.is_some();
         is_known.then(|| SharingReport { received_ago_s, ..report.clone() })
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,10 +5,11 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Cause, Stamp};
@@ -52,7 +53,7 @@ pub(crate) struct Check {
 impl Check {
     /// Whether no removal that the peers had at this time is outstanding. If one may be, this requests a comparison.
     pub(crate) fn covers(&self, time: Instant) -> bool {
-        let covers = self.began.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|began| began >= time);
+        let covers = self.began.lock().is_some_and(|began| began >= time);
         if !covers {
             self.wanted.notify_one();
         }
@@ -64,7 +65,7 @@ impl Check {
     }
 
     pub(crate) fn complete(&self, began: Instant) {
-        *self.began.lock().unwrap_or_else(PoisonError::into_inner) = Some(began);
+        *self.began.lock() = Some(began);
     }
 }
 

@@ -6,12 +6,13 @@
 use std::{
     collections::{HashMap, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
 
 use mesh::room::RoomKey;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -48,10 +49,6 @@ fn hash((room, class): &Key) -> u64 {
 
 fn stripe_of((room, _): &Key) -> usize {
     usize::from(room.slot()) % STRIPES
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]
@@ -137,7 +134,7 @@ impl Logs {
         let (share, entry) = (share(&entry), Arc::new(entry));
         for room in &entry.rooms {
             let key = (RoomKey::new(namespace, room), class);
-            let mut stripe = lock(&self.stripes[stripe_of(&key)]);
+            let mut stripe = self.stripes[stripe_of(&key)].lock();
             let log = stripe.entry(key).or_default();
             let before = log.size();
             log.push(entry.clone(), share);
@@ -147,7 +144,11 @@ impl Logs {
     }
 
     pub(super) fn lock(&self) -> LockedLogs<'_> {
-        LockedLogs { evictions: lock(&self.evictions), stripes: self.stripes.each_ref().map(lock), bytes: &self.bytes }
+        LockedLogs {
+            evictions: self.evictions.lock(),
+            stripes: self.stripes.each_ref().map(Mutex::lock),
+            bytes: &self.bytes,
+        }
     }
 }
 

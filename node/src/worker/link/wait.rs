@@ -9,12 +9,11 @@
 
 use std::{
     collections::VecDeque,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 /// From this wait on, a worker counts as behind.
 pub(crate) const BEHIND: Duration = Duration::from_secs(1);
@@ -64,7 +63,7 @@ impl Wait {
 
     /// Returns whether the caller has to send a probe now. Call it at least once a second.
     pub(crate) fn begin_probe(&self, now: Instant) -> bool {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         if state.checked_at.is_some_and(|at| now < at + PROBE_PAUSE) {
             return false;
         }
@@ -82,20 +81,20 @@ impl Wait {
 
     /// Records the reply to the oldest probe.
     pub(crate) fn end_probe(&self, now: Instant) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         if let Some(sent) = state.sent.pop_front() {
             (state.measured, state.replied_at) = (now.saturating_duration_since(sent), Some(now));
         }
     }
 
     pub(crate) fn duration(&self, now: Instant) -> Duration {
-        let state = self.state();
+        let state = self.state.lock();
         state.measured.max(state.oldest(now)) + state.held
     }
 
     /// Whether the worker has stopped handling packets, as in one long computation.
     pub(crate) fn is_blocked(&self, now: Instant) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let since_reply = state.replied_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
         state.oldest(now).min(since_reply) >= BLOCKED_AFTER
     }
@@ -103,7 +102,7 @@ impl Wait {
     /// Takes the running times of the handlers in one report. An event stays the slow one until another clearly
     /// exceeds it, so that the label of an alert does not alternate.
     pub(crate) fn note_handlers<'a>(&self, times: impl Iterator<Item = (&'a str, Duration)>, now: Instant) {
-        let slow_event = &mut self.state().slow_event;
+        let slow_event = &mut self.state.lock().slow_event;
         let is_current = |name: &str| slow_event.as_ref().is_some_and(|(current, _)| current == name);
         let weight = |(name, time): &(&str, Duration)| time.saturating_mul(if is_current(name) { 2 } else { 1 });
         if let Some((name, _)) = times.filter(|(_, time)| *time >= SLOW_EVENT_MIN).max_by_key(weight) {
@@ -113,12 +112,8 @@ impl Wait {
 
     /// The event whose handlers have recently run longest, while the worker is behind.
     pub(crate) fn slow_event(&self, now: Instant) -> Option<String> {
-        let (name, at) = self.state().slow_event.clone()?;
+        let (name, at) = self.state.lock().slow_event.clone()?;
         (now < at + SLOW_EVENT_KEPT && self.duration(now) >= BEHIND).then_some(name)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
