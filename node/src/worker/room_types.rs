@@ -165,6 +165,8 @@ pub(crate) enum Part {
 }
 
 /// The types of an operation's names: `n`, `t` or `-` for each, with a comma between two [`Part`]s. It may end early.
+///
+/// A part that is only `s` has socket ids, as in Python's calls that take a `sid`. Those select no room of that name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Types(Cow<'static, str>);
 
@@ -197,23 +199,41 @@ impl Types {
         self.0.len()
     }
 
+    pub(crate) fn has_ids(&self, part: Part) -> bool {
+        self.letters(part) == "s"
+    }
+
+    fn letters(&self, part: Part) -> &str {
+        if self.is_empty() { "" } else { self.0.split(',').nth(part as usize).unwrap_or_default() }
+    }
+
     /// Pairs the names of one list with their types.
     pub(crate) fn of<'a, N: AsRef<str>>(
         &'a self,
         part: Part,
         names: &'a [N],
     ) -> impl Iterator<Item = (&'a str, Option<RoomType>)> {
-        let letters = if self.is_empty() { "" } else { self.0.split(',').nth(part as usize).unwrap_or_default() };
-        names.iter().map(N::as_ref).zip(letters.bytes().chain(repeat(b'-'))).map(|(name, letter)| match letter {
-            b'n' if may_be_number(name) => (name, Some(RoomType::Number)),
-            b't' if may_be_number(name) => (name, Some(RoomType::Text)),
-            _ => (name, None),
+        names.iter().map(N::as_ref).zip(self.letters(part).bytes().chain(repeat(b'-'))).map(|(name, letter)| {
+            match letter {
+                b'n' if may_be_number(name) => (name, Some(RoomType::Number)),
+                b't' if may_be_number(name) => (name, Some(RoomType::Text)),
+                _ => (name, None),
+            }
         })
     }
 
-    /// Whether an operation on `rooms`, or without any on all sockets, selects the socket that `member` describes.
-    pub(crate) fn selects<N: AsRef<str>>(&self, rooms: &[N], except: &[N], member: impl Fn(&str) -> Member) -> bool {
-        let is_in_any = |part, names| self.of(part, names).any(|(name, kind)| member(name).matches(kind));
+    /// Whether an operation on `rooms`, or without any on all sockets, selects the socket with this `id`.
+    pub(crate) fn selects<N: AsRef<str>>(
+        &self,
+        rooms: &[N],
+        except: &[N],
+        id: &str,
+        member: impl Fn(&str) -> Member,
+    ) -> bool {
+        let is_in_any = |part, names| {
+            self.of(part, names)
+                .any(|(name, kind)| if self.has_ids(part) { name == id } else { member(name).matches(kind) })
+        };
         (rooms.is_empty() || is_in_any(Part::Rooms, rooms)) && !is_in_any(Part::Except, except)
     }
 }

@@ -234,7 +234,9 @@ impl Run<'_> {
         };
         // Each worker delivers a broadcast of the application's adapter to its own sockets, without a position.
         (!entry.local || entry.source == UNNUMBERED || self.replay.trail.checkpoints()[at].owner == entry.source)
-            && entry.types.selects(&entry.rooms, &entry.except, |room| Member::of(room, |name| self.was_in(name, at)))
+            && entry.types.selects(&entry.rooms, &entry.except, &self.claimed.query.socket, |room| {
+                Member::of(room, |name| self.was_in(name, at))
+            })
     }
 
     /// The index of the last checkpoint before an operation.

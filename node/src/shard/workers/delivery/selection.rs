@@ -78,8 +78,10 @@ impl<'a> Selector<'a> {
     fn named(self, target: &'a Target, part: Part, names: &'a [ByteString]) -> impl Iterator<Item = ConnKey> {
         target.types.of(part, names).flat_map(move |(name, kind)| {
             let foreign = self.foreign(&target.namespace, name, kind);
-            let members = self.members(&room_key(&target.namespace, name));
-            members.filter(move |key| foreign.is_none_or(|room| !room.contains(key)))
+            let room = room_key(&target.namespace, name);
+            let only = target.types.has_ids(part).then(|| self.namesake(&room));
+            let is_meant = move |key: &ConnKey| only.is_none_or(|only| only == Some(*key));
+            self.members(&room).filter(move |key| is_meant(key) && foreign.is_none_or(|room| !room.contains(key)))
         })
     }
 

@@ -124,7 +124,7 @@ pub(crate) fn select(gateway: &impl Host, target: &Target, sender: LinkId) -> Ke
             let room = room_key(&target.namespace, name);
             connections.unseen().at_worker(socket.key, &room).unwrap_or_else(|| member(gateway, &socket, &room))
         };
-        if target.types.selects(&target.rooms, &target.except, at_worker) {
+        if target.types.selects(&target.rooms, &target.except, &socket.socket, at_worker) {
             keys.insert(socket.key);
         } else {
             keys.swap_remove(&socket.key);

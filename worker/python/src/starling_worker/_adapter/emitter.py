@@ -18,7 +18,7 @@ from .._wire.convert import (
     payload_of,
     room_name,
 )
-from .._wire.fields import Packet, Target
+from .._wire.fields import SKIPS_SOCKETS, Packet, Target
 
 Callback = Callable[..., object]
 
@@ -136,7 +136,8 @@ class Emitter:
                 self._write(direct, payload, packet, callback)
                 # A history event can reach the node after the admission of a socket that has just received it.
                 skipped += [socket.sid for socket in pending]
-            target = Target(namespace, names, skipped)
+            is_certain = for_replay or all(self._sockets.find(sid, namespace) for sid in skipped)
+            target = Target(namespace, names, skipped, "" if is_certain else SKIPS_SOCKETS)
             if callback:
                 self._broadcast_with_ack(target, packet, callback)
             elif is_local or (self._is_isolated and not (for_replay or any(map(self._links.rules.has_history, names)))):

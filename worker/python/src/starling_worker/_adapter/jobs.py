@@ -11,7 +11,7 @@ from .._base.options import clean_key, parse_seeds
 from .._link import tls as _tls
 from .._wire import outgoing
 from .._wire.convert import as_list, encode, is_socket_id, payload_of, room_name
-from .._wire.fields import Target
+from .._wire.fields import ONLY_SOCKETS, SKIPS_SOCKETS, Target
 from .._wire.presence import (
     Count,
     Presence,
@@ -47,9 +47,10 @@ class Operations:
         namespace, room = namespace or "/", room if to is None else to
         rooms = [] if room is None else [room_name(each) for each in as_list(room)]
         if rooms or room is None:
-            skipped = [sid for sid in as_list(skip_sid) if isinstance(sid, str)]
+            skipped = [sid for sid in as_list(skip_sid) if is_socket_id(sid)]
             packet = encode(self._packet_class(EVENT, namespace=namespace, data=payload_of(event, data)))
-            self._sender.send(outgoing.broadcast(Target(namespace, rooms, skipped), 0, packet))
+            target = Target(namespace, rooms, skipped, SKIPS_SOCKETS if skipped else "")
+            self._sender.send(outgoing.broadcast(target, 0, packet))
 
     def send(self, data: object, **options: Any) -> None:
         """Emits the event `message`."""
@@ -72,7 +73,7 @@ class Operations:
     def _send_for(self, sid: str, namespace: str | None, frame: Callable[[Target], bytes]) -> None:
         if not is_socket_id(sid):
             raise ValueError(f"{sid!r} is not a socket id")
-        self._sender.send(frame(Target(namespace or "/", [sid])))
+        self._sender.send(frame(Target(namespace or "/", [sid], types=ONLY_SOCKETS)))
 
 
 class Emitter(Operations):

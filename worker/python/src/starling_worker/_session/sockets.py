@@ -28,7 +28,7 @@ from .._wire.convert import (
     room_from_name,
     room_name,
 )
-from .._wire.fields import Json, Target
+from .._wire.fields import ONLY_SOCKETS, Json, Target
 from .._wire.history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of
 from .._wire.incoming import Membership, Reply
 from .connection import Admission, Connection, Socket, current_stand_in, released_sids
@@ -356,9 +356,8 @@ class Sockets:
             self._links.share_removal(connection.link, socket.namespace, socket.sid)
 
     def _send_for_remote(self, sid: str, namespace: str, frame: Callable[[Target], bytes]) -> None:
-        """A frame addresses another worker's socket by its room, so any other name would select a whole room."""
         if is_socket_id(sid):
-            self._links.send_change(frame(Target(namespace, [sid])))
+            self._links.send_change(frame(Target(namespace, [sid], types=ONLY_SOCKETS)))
 
     def _admit(self, socket: Socket, admission: Admission) -> None:
         was_pending, socket.admission = socket.admission is Admission.PENDING, admission

@@ -1,11 +1,13 @@
 """Converts python-socketio's room names and packets to and from those of the worker protocol."""
 
 import ast
+import contextlib
 import os
 import re
 import secrets
 from collections.abc import Hashable
-from typing import Any
+from numbers import Number
+from typing import Any, cast
 from uuid import UUID
 
 from .fields import Packet
@@ -50,12 +52,25 @@ def room_name(room: object) -> str:
     if type(room).__repr__ is object.__repr__:
         # Another process can have another object at the same address.
         return f"{_PREFIX}{room!r} {_INTERPRETER} {os.getpid()}"
-    return f"{_PREFIX}{room!r}"
+    return f"{_PREFIX}{_plain(room)!r}"
+
+
+def _plain(value: object) -> object:
+    """The simplest value that is the same key of a dict, such as 1 for `True`, 1.0 and a member of an `IntEnum`."""
+    if isinstance(value, tuple):
+        return tuple(map(_plain, value))
+    if isinstance(value, str):
+        return str.__str__(value)
+    for kind in (int, float) if isinstance(value, Number) else ():
+        with contextlib.suppress(ArithmeticError, TypeError, ValueError):
+            if (plain := kind(cast(Any, value))) == value:
+                return plain
+    return value
 
 
 def has_one_name(room: object) -> bool:
-    """False if an equal room may have another name, as 1 has for `True`, 1.0 and a member of an `IntEnum`."""
-    return room is None or isinstance(room, str) or type(room) in (int, UUID)
+    """False if an equal room may have another name, as an object with its own `__eq__` can."""
+    return room is None or isinstance(room, (str, int, float, UUID))
 
 
 def room_from_name(name: str) -> Hashable:

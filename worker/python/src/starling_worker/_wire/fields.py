@@ -13,6 +13,9 @@ _HEAD = struct.Struct(">IB")
 T = TypeVar("T")
 Json = dict[str, Any]
 
+ONLY_SOCKETS = "\0types s"
+SKIPS_SOCKETS = "\0types ,s"
+
 
 class Packet(NamedTuple):
     """A Socket.IO packet in the default parser's encoding."""
@@ -31,6 +34,8 @@ class Target(NamedTuple):
     namespace: str
     rooms: Collection[str] = ()
     skipped: Collection[str] = ()
+    types: str = ""
+    """`ONLY_SOCKETS` or `SKIPS_SOCKETS` keeps an id from selecting the members of a room with that name."""
 
 
 def u8(value: int) -> bytes:
@@ -73,7 +78,8 @@ def packet(value: Packet) -> bytes:
 
 
 def target(value: Target) -> bytes:
-    return text(value.namespace) + texts(value.rooms) + texts(value.skipped)
+    skipped = [*value.skipped, value.types] if value.types else value.skipped
+    return text(value.namespace) + texts(value.rooms) + texts(skipped)
 
 
 def frame(kind: int, *fields: bytes) -> bytes:
