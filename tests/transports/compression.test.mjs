@@ -146,7 +146,7 @@ describe("compression", () => {
 
   test("serves Socket.IO 2 clients", async () => {
     const room = freshRoom();
-    const [member, publisher] = await Promise.all([connectOld(node.url, WEBSOCKET), connectOld(node.url)]);
+    const [member, publisher] = await Promise.all([connectOld(node.url, { ...WEBSOCKET, forceNode: true }), connectOld(node.url)]);
     await Promise.all([doneOld(member, "room:join", { room }), upgraded(publisher)]);
     const [list, sent] = [received(member, "m"), [text(1), Buffer.alloc(20_000, 7)]];
     for (const value of sent) await doneOld(publisher, "room:publish", { room, event: "m", args: [value] });

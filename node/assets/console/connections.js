@@ -33,7 +33,7 @@ const table = new Table("matches", [
   { title: "Time", isText: true, cell: (it) => element("span", "quiet", moment(it.time)) },
   { title: "Client", isText: true, cell: (it) => it.link },
   { title: "Address", isText: true, cell: (it) => (it.forwarded_for ? `${it.forwarded_for} via ${it.address}` : (it.address ?? NONE)) },
-  { title: "Latest", isText: true, cell: kindOf },
+  { title: "Latest", isText: true, cell: (it) => kindOf(it) },
   { title: "Details", isText: true, cell: (it) => it.text },
 ]);
 

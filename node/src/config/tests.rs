@@ -691,6 +691,7 @@ fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
     (expected.cluster.node, expected.cluster.ordinal) = ("starling-0".to_owned(), 0);
     expected.bridge.redis.channels = vec![Channel { name: "news".to_owned(), namespace: "/".to_owned() }];
     expected.admin.keys = vec![ApiKey { role: Role::Publish, key_file }];
+    expected.server.certificates = vec![Default::default()];
     expected.namespaces[0].rooms = vec![RoomRule { pattern: "user:{user}:*".to_owned(), ..RoomRule::default() }];
     assert_eq!(values(&loaded), values(&expected));
 }

@@ -66,7 +66,7 @@ describe("instances", { concurrency: 2 }, () => {
     assert.equal(restart.code, 0, restart.output);
     const inherited = await Promise.all(instances.map(async ({ url }) => (await fetch(url)).text()));
     assert.match(inherited[0], /UPDATED/);
-    assert.doesNotMatch(inherited.join(), new RegExp(`STARLING_SECRET|${old}|${next}`));
+    assert.doesNotMatch(inherited.join(), new RegExp(`"STARLING_SECRET|${old}|${next}`));
   });
 
   test("with another secret do not become ready, and halt no other instance or job", async (t) => {

@@ -22,8 +22,9 @@ async function withEndlessResponses(t, signal) {
     process.on("SIGTERM", () => http.close(() => process.exit(log("saved"))) && log("signal"));`));
   await app.start(["node", "server.js"]).serving();
   const [client, stream, chunks] = [app.client({ transports: ["websocket"] }), await fetch(`${app.url}/stream`, { signal }), []];
-  const requests = [app.page("/poll", { signal }), stream.body.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }))];
-  const broken = Promise.all(requests.map((request) => assert.rejects(request)));
+  const poll = app.page("/poll", { signal }).then((page) => Promise.reject(new Error(page)));
+  const requests = [poll, stream.body.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }))];
+  const broken = Promise.all(requests.map((request) => assert.rejects(request, /Error: 502 |AbortError|TypeError/)));
   await app.until(() => client.connected && app.log.length === 1);
   return { app, streamed: () => String(Buffer.concat(chunks)), broken };
 }

@@ -29,17 +29,16 @@ describe("one bad node", () => {
     const thaw = harness.freeze(nodes[0]);
     one.io.socketsJoin("chat:frozen");
     for (const n of range(3)) one.io.to("chat:frozen").emit("n", n);
-    const [sockets, replies, acks, page] = await Promise.all([
+    // Only the frozen node knows whether it has clients that must reply.
+    const acks = one.io.timeout(60_000).emitWithAck("question");
+    const [sockets, replies, page] = await Promise.all([
       one.io.in("chat:frozen").fetchSockets(),
       one.io.serverSideEmitWithAck("call", 0),
-      one.io.timeout(20_000).emitWithAck("question"),
       one.starling.history("chat:frozen", { last: 9 }),
     ]);
-    assert.deepEqual(
-      [sockets.length, replies, acks, page.events.flatMap(({ args }) => args)],
-      [1, [1], ["yes"], range(3)],
-    );
+    assert.deepEqual([sockets.length, replies, page.events.flatMap(({ args }) => args)], [1, [1], range(3)]);
     thaw();
+    assert.deepEqual(await acks, ["yes"]);
     await harness.healed(nodes);
     await one.io.serverSideEmitWithAck("call", 1);
     assert.deepEqual([calls, received(ann, "n")], [range(2), range(3)]);

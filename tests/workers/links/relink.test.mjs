@@ -139,11 +139,14 @@ describe("a worker that loses links", () => {
   test("if it is gone, a node takes its last operations from the others, and repeats none if it returns", async () => {
     const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead");
     each([relays[0]], "mute");
+    // After the bulk operations, a stored event would make the node close the client that they concern.
+    send(["chat:dead"]);
+    await arrived();
     shaky.io.socketsJoin(["later", "left"]);
     shaky.io.socketsLeave("left");
     shaky.io.to("left").emit("n", -1);
     shaky.io.emit("binary", Buffer.from("bytes"));
-    send(["later", "chat:dead"]);
+    send(["later"]);
     await arrived(clients.slice(1));
     await cut(relays);
     await arrived();

@@ -1,7 +1,7 @@
 // Runs programs on stock servers with Redis and under `starling start`, and shrinks the first one that differs.
 
 import { inspect, isDeepStrictEqual } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Deployment } from "./deployment.mjs";
 import { outagePrograms, programs } from "./generate.mjs";
 import { around, faultOf, mayLoseRemote, Outage } from "./outage.mjs";
@@ -102,7 +102,7 @@ export class Comparison {
 
   /** Throws if a program has a wrong result during one of the faults, which share `count` programs. @param {{ seed: number, count: number, faults: import("./outage.mjs").Fault[] }} search */
   async searchOutages({ seed, count, faults }) {
-    const [all, reports] = [fc.sample(outagePrograms(this.#language), { seed, numRuns: count, unbiased: true }), []];
+    const [all, reports] = [await fc.sample(fc.noBias(outagePrograms(this.#language)), { seed, numRuns: count }), []];
     if (count > faults.length * OUTAGE_LANES) throw new Error(`only ${OUTAGE_LANES} programs can share a fault`);
     for (const [n, fault] of faults.entries()) reports.push(...(await this.compareDuring(all.filter((_, at) => at % faults.length === n), fault)));
     if (reports.length > 0) throw new Error(`${this.#language} has ${reports.length} wrong results with seed ${seed}.\n\n${reports.slice(0, 10).join("\n\n")}`);
@@ -128,7 +128,7 @@ export class Comparison {
   /** Returns the report of a difference, if there is one. @param {fc.Arbitrary<Program>} arbitrary @param {number} lane @param {number} seed @param {number} count */
   async #searchLane(arbitrary, lane, seed, count) {
     let [report, deadline] = ["", Infinity];
-    const property = fc.asyncProperty(arbitrary, async (program) => {
+    const property = fc.property(fc.noBias(arbitrary), async (program) => {
       // fast-check ends with the smallest program that has failed so far.
       if (performance.now() > deadline) return true;
       try {
@@ -142,7 +142,7 @@ export class Comparison {
       }
       return false;
     });
-    const { failed, numRuns, numShrinks } = await fc.check(property, { seed, numRuns: count, unbiased: true });
-    return failed ? `Program ${numRuns} of lane ${lane}, after ${numShrinks} reductions:\n${report}` : undefined;
+    const describe = (/** @type {Error} */ { message }) => `In lane ${lane}: ${message.split("\n")[0]}\n${report}`;
+    return fc.assert(property, { seed, numRuns: count }).catch(describe);
   }
 }

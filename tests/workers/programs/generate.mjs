@@ -2,7 +2,7 @@
 //
 // Invariant: any list of steps is a valid program, so that fast-check can remove steps freely.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { below, eventName, FAMILIES, INSTANCES, payload, STORED, userId, USERS } from "./values.mjs";
 
 /**

@@ -145,6 +145,11 @@ for (const language of LANGUAGES) {
       test(name, async () => assert.equal(await comparison.compare(program), ""));
     }
 
+    test("no removed user reads on during a cut or a pause", async () => {
+      const faults = [{ kind: "split", instance: 0, ms: 3000 }, { kind: "cut", instance: 1, ms: 3000 }, { kind: "pause", instance: 2, ms: 7000 }];
+      await comparison.searchOutages({ seed: 1, count: 60, faults });
+    });
+
     test("the comparison reports a documented difference", async () => {
       const [joined, addressed] = language === "node" ? ["7", [special("named", "7")]] : ["a", [null, "b"]];
       const difference = await comparison.compare({ users: [at(0, joined)], steps: [act(emit(...addressed))] });

@@ -4,7 +4,7 @@
 
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isolate } from "../../support/machines.mjs";
 import { LANGUAGES } from "../../support/service/service.mjs";
 import { Comparison } from "./comparison.mjs";
@@ -18,7 +18,8 @@ const [total, seed] = [Number(values.programs ?? 1000), Number(values.seed ?? ra
 const [replacing, chains, cuts] = [Math.floor(total / 20), ...[values.chains, values.cuts].map((count) => Number(count ?? Math.floor(total / 2)))];
 
 /** Cuts of 1 to 8 s, from both other instances or from one. Every fifth fault is a pause of 5 to 12 s. */
-const faults = fc.sample(fc.record({ instance: below(INSTANCES), ms: below(7001) }), { seed, numRuns: Math.ceil(cuts / OUTAGE_LANES), unbiased: true }).map((fault, n) => {
+const drawn = fc.noBias(fc.record({ instance: below(INSTANCES), ms: below(7001) }));
+const faults = (await fc.sample(drawn, { seed, numRuns: Math.ceil(cuts / OUTAGE_LANES) })).map((fault, n) => {
   const kind = ["cut", "split", "cut", "pause", "split"][n % 5];
   return { ...fault, kind, ms: fault.ms + (kind === "pause" ? 5000 : 1000) };
 });

@@ -2,7 +2,7 @@
 //
 // A program is JSON. `{ $: KIND, is }` stands for a value that JSON lacks, which the application creates.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 /**
  * The unusual rooms of one program. A program has few rooms, so that its operations meet in them.

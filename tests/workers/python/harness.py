@@ -9,6 +9,7 @@ import secrets
 import select
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
 from functools import partial
@@ -176,6 +177,9 @@ async def linked(cluster, sio, **options):
             return await (function(*args, **options) if is_async else asyncio.to_thread(function, *args, **options))
 
     starling = await call(use_starling, sio, cluster.nodes[0].admin, key=WORKER_KEY, **options)
+    if not isinstance(sio, socketio.Server | socketio.AsyncServer):
+        # Flask has mounted Socket.IO, so only this call shows that no HTTP server will start.
+        threading.Thread(target=starling.wait, daemon=True).start()
     try:
         yield starling
     finally:

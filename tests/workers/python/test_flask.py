@@ -50,7 +50,7 @@ def app(cluster):
     def disconnect(reason):
         flask_socketio.emit("left", (flask.session["user"], reason), to="lobby", include_self=False)
 
-    starling = use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY)
+    starling = use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
     yield app
     starling.close(window=0)
 

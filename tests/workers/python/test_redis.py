@@ -45,7 +45,7 @@ def site(cluster):
     site = flask_socketio.SocketIO(flask.Flask(__name__), async_mode="threading")
     for namespace in ("/", "/other"):
         site.on_event("connect", lambda _auth: flask_socketio.join_room("lobby"), namespace)
-    starling = use_starling(site, cluster.nodes[0].admin, key=WORKER_KEY)
+    starling = use_starling(site, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
     yield site
     starling.close(0)
 

@@ -1,5 +1,6 @@
 """`starling start` refuses what would split an application's rooms, repeat its broadcasts, or lose its settings."""
 
+import os
 import signal
 from pathlib import Path
 
@@ -64,7 +65,8 @@ async def test_successor_of_the_only_child_of_gunicorn_needs_no_flag(clients: Cl
     with instance(tmp_path, f"exec {BOUND} 'service:wsgi()'") as service:
         await service.links()
         first = await (await clients.connect(service.url)).call("pid", timeout=TIMEOUT)
-        service.process.send_signal(signal.SIGHUP)
+        arbiter = int(Path(f"/proc/{first}/stat").read_text().rpartition(")")[2].split()[1])
+        os.kill(arbiter, signal.SIGHUP)
         await until(lambda: not Path(f"/proc/{first}").exists())
         assert await (await clients.connect(service.url)).call("pid", timeout=TIMEOUT) != first
         assert "without an adapter" not in service.log()

@@ -65,7 +65,7 @@ test("Node.js", async (t) => {
 
   await t.test("a second server gets the reply to its query, and its events reach no client of the first", async () => {
     const code = `${LISTEN}; const side = new Server(9000); side.emit("item", "side"); side.fetchSockets().then((all) => io.emit("item", all.length))`;
-    assert.deepEqual(await add({ command: node(code) }, 1), [0]);
+    assert.deepEqual(await add({ command: node(code), flags: ["--local-server", "/socket.io"] }, 1), [0]);
   });
 
   await t.test("an operation that is too large or has no encoding is reported", async () => {

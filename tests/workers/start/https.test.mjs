@@ -6,7 +6,6 @@ import { once } from "node:events";
 import { createSecureServer } from "node:http2";
 import { createServer, get } from "node:https";
 import { test } from "node:test";
-import { obstacleInTls } from "../../../worker/js/dist/preload/https.js";
 import { issue } from "../../support/certificates.mjs";
 import { handshake, VERSIONS } from "../../support/resumption.mjs";
 import { clientAt, edit, greeting, linked, page, restart, service } from "./service.mjs";
@@ -133,7 +132,10 @@ test("a flag is refused for a server that requests client certificates", async (
   assert.match(app.output, /--recover needs a worker.*it serves HTTPS with client certificates/);
 });
 
-test("the reason for a stock server names its TLS rule, or else a flag", () => {
+test("the reason for a stock server names its TLS rule, or else a flag", async () => {
+  // The test runner passes the default of each option as a flag, also --tls-cipher-list.
+  process.execArgv = [];
+  const { obstacleInTls } = await import("../../../worker/js/dist/preload/https.js");
   const create = (options) => createServer({ cert, key, ...options });
   const rules = { SNICallback() {}, ALPNCallback() {}, pskCallback() {}, ciphers: "HIGH", minVersion: "TLSv1.3", maxVersion: "TLSv1.2", ecdhCurve: "P-256", secureOptions: 1 };
   for (const [name, value] of Object.entries(rules)) assert.match(obstacleInTls(create({ [name]: value })), new RegExp(name));

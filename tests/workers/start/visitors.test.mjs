@@ -52,8 +52,8 @@ describe("connections to the application", { concurrency: 2 }, () => {
     });
   });
 
-  test("server.upstream_pool shares them", async (t) => {
-    const app = await node(t, START, STATEFUL, { STARLING_SERVER__UPSTREAM_POOL: "true" });
+  test("server.upstream_pool shares them if the node acts as a proxy", async (t) => {
+    const app = await node(t, START, STATEFUL, { STARLING_SERVER__UPSTREAM_POOL: "true", STARLING_SERVER__TRUSTED_PROXIES: "127.0.0.1/32" });
     await app.until(async () => {
       await caller(app, "127.0.0.2")("/me", { headers: ANN });
       return (await caller(app, "127.0.0.3")("/me")).body === "ann";

@@ -30,8 +30,7 @@ fn variables(index: usize, features: Features) -> Vec<(String, String)> {
         ("SERVER__SHARDS", &shards, true),
         ("SOCKETIO__SERVE_CLIENT", "false", !has_application),
         ("WORKERS__ROUTE_BY", "query:doc", features.route_by),
-        ("WORKERS__LINKS", "quic", features.carried && features.route_by),
-        ("WORKERS__LINKS", "tcp", has_application && !features.carried && !features.route_by),
+        ("WORKERS__LINKS", "tcp", has_application && !features.carried),
         ("WORKERS__HISTORY", "chat", features.history),
         ("STORE__HISTORY__SIZE", "2", features.short_history),
         // Short limits keep the runs short.

@@ -108,8 +108,9 @@ impl Environment {
         self.omits_preload.load(Relaxed)
     }
 
-    pub(super) fn arguments(&self) -> Vec<String> {
-        self.launch.arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect()
+    pub(super) fn command_line(&self) -> Vec<String> {
+        let words = std::iter::once(&self.launch.program).chain(&self.launch.arguments);
+        words.map(|word| word.to_string_lossy().into_owned()).collect()
     }
 
     pub(super) fn program(&self) -> &Path {

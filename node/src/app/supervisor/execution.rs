@@ -129,7 +129,7 @@ impl<'a> Launcher<'a> {
         let (mut command, _private_port) = self.environment.command(&self.node.settings().config, &control, runner)?;
         command.envs(claims::variables(self.node, port)).envs(self.control.expected_listener());
         self.env_files.warn_if_unread(self.node, self.environment);
-        env_files::check_path(self.environment, &[self.environment.arguments()]).map_err(anyhow::Error::msg)?;
+        env_files::check_path(self.environment, &[self.environment.command_line()]).map_err(anyhow::Error::msg)?;
         command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;

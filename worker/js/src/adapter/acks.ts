@@ -19,6 +19,8 @@ export interface AckListener {
   ack(...args: unknown[]): void;
   /** The recipients that are known to be on a node that does not count them. */
   recipientsAt(link: Link): number;
+  /** Whether the broadcast addresses only sockets of this worker, by their ids. */
+  isForOwnSockets(): boolean;
 }
 
 interface Services {
@@ -60,6 +62,7 @@ export class Acks {
   }
 
   #awaitSign(link: Link): void {
+    if (this.#listener.isForOwnSockets() && this.#listener.recipientsAt(link) === 0) return this.#giveUp(link);
     const left = (link.lastSign + this.#services.omissions.patience - tickCount()) * TICK_MS;
     if (left <= 0) return this.#omit(link);
     const timer = setTimeout(() => (link.isOpen ? this.#watch(link) : this.#awaitSign(link)), left).unref();

@@ -179,8 +179,9 @@ export class StarlingAdapter extends Adapter {
     for (let peer = 0; peer < peers.count; peer++) countClients(0);
     const recipientsAt = (link: Link) =>
       this.select(options).filter((socket) => connectionOf(socket).link === link).length;
+    const isForOwnSockets = () => options.rooms.size > 0 && [...options.rooms].every((id) => this.nsp.sockets.has(id));
     // The callback runs in the caller's asynchronous context instead of that of a link.
-    const listener = { counted: AsyncResource.bind(countClients), ack: AsyncResource.bind(ack), recipientsAt };
+    const listener = { counted: AsyncResource.bind(countClients), ack: AsyncResource.bind(ack), recipientsAt, isForOwnSockets };
     broadcaster.broadcastWithAck(target, flagsOf(options), encoded, options.flags?.timeout ?? 0, listener);
   }
 

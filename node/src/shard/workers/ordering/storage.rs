@@ -94,8 +94,10 @@ pub(crate) fn message(env: &Env, link: &Link, publish: &Publish) -> Result<Optio
     }
     check(env, publish)?;
     let target = &publish.broadcast.target;
+    let is_meant =
+        |name: &&ByteString| !target.types.has_ids(Part::Except) || env.context.locate_socket(name).is_some();
     // Copies, because the stored frame must not keep the link's read buffer alive.
-    let names = target.except.iter().map(|name| ByteString::from(&*rooms::escape(name)));
+    let names = target.except.iter().filter(is_meant).map(|name| ByteString::from(&*rooms::escape(name)));
     let (mut except, mut packed): (Vec<_>, Vec<_>) = names.partition(|name| env.context.names.room(name).is_ok());
     packed.extend(except.drain(except.len().min(NAMED_MAX)..));
     except.extend(packed.chunks(Audience::ROOMS_MAX).map(overlap::digest));

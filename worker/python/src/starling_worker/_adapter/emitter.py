@@ -117,7 +117,7 @@ class Emitter:
         payload, rooms = payload_of(event, data), as_list(room)
         if not rooms:
             return
-        skipped = [sid for sid in (skip_sid if isinstance(skip_sid, list) else [skip_sid]) if isinstance(sid, str)]
+        skipped = [sid for sid in (skip_sid if isinstance(skip_sid, list) else [skip_sid]) if is_socket_id(sid)]
         packet = encode(self._server.packet_class(EVENT, namespace=namespace, data=payload))
         with self._sockets.lock:
             if follows_moves and len(rooms) == 1 and self._sockets.was_released(rooms[0]):

@@ -78,8 +78,11 @@ def packet(value: Packet) -> bytes:
 
 
 def target(value: Target) -> bytes:
-    skipped = [*value.skipped, value.types] if value.types else value.skipped
-    return text(value.namespace) + texts(value.rooms) + texts(skipped)
+    return text(value.namespace) + texts(value.rooms) + exceptions(value)
+
+
+def exceptions(value: Target) -> bytes:
+    return texts([*value.skipped, value.types] if value.types else value.skipped)
 
 
 def frame(kind: int, *fields: bytes) -> bytes:

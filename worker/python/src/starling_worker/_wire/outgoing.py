@@ -12,6 +12,7 @@ from .fields import (
     Target,
     blob,
     document,
+    exceptions,
     frame,
     packet,
     target,
@@ -129,7 +130,7 @@ def bulk_disconnect(to: Target) -> bytes:
 
 def publish(request: int, number: int, to: Target, flags: int, message: Packet) -> bytes:
     (room,) = to.rooms or [""]
-    place = text(to.namespace) + text(room) + texts(to.skipped)
+    place = text(to.namespace) + text(room) + exceptions(to)
     return frame(78, u32(request), u64(number), place, u8(flags), u64(0), packet(message))
 
 

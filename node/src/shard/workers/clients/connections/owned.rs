@@ -1,0 +1,79 @@
+//! The state of one connection of a worker.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use protocol::engine::session::CloseReason;
+use thin_vec::ThinVec;
+
+use crate::{
+    shard::{
+        socket_ref::SocketRef,
+        workers::clients::{
+            resume::{Saved, transitions::Portable},
+            returns::Returns,
+        },
+    },
+    worker::{ConnId, link::Link, route::RouteKey},
+};
+
+/// The steps of a graceful close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The transport is closing, and the client's last packets go to the worker.
+    Reading,
+    /// The worker has been sent `CLOSED`. The sockets stay until it has parked their sessions.
+    Parking(CloseReason),
+}
+
+/// A connection that belongs to a worker.
+pub(crate) struct Owned {
+    pub(crate) id: ConnId,
+    /// Its worker or, while it is held, the last one.
+    pub(crate) link: Arc<Link>,
+    /// The sockets whose CONNECT the worker has not decided on, oldest first.
+    pub(crate) reserved: ThinVec<SocketRef>,
+    /// The namespaces whose socket has left the room that is named by its id.
+    pub(crate) outside_own_room: ThinVec<ByteString>,
+    /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
+    pub(crate) saved: Option<Box<Saved>>,
+    pub(crate) route: Option<RouteKey>,
+    /// The keys of the namespaces that it has claimed at its worker, which holds them until the connection leaves.
+    pub(crate) claimed: ThinVec<RouteKey>,
+    pub(crate) ending: Option<Ending>,
+    pub(crate) returns: Returns,
+}
+
+impl Owned {
+    /// Drops what was saved only to route the connection, once it has reached its worker.
+    pub(crate) fn settle(&mut self) {
+        self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
+    }
+
+    /// The keys that it has claimed at its worker.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = RouteKey> {
+        self.route.filter(|_| self.claimed.is_empty()).into_iter().chain(self.claimed.iter().copied())
+    }
+
+    pub(crate) fn portable(&self) -> Portable {
+        match self.saved {
+            None => Portable::Nothing,
+            Some(_) if self.link.hello().resume => Portable::Sockets,
+            Some(_) => Portable::Handshake,
+        }
+    }
+
+    pub(crate) fn has_reserved(&self, namespace: &str) -> bool {
+        self.reserved.iter().any(|socket| socket.namespace == namespace)
+    }
+
+    /// Takes the reservation that a CONNECT or CONNECT_ERROR packet replies to: the one whose id is in the packet's
+    /// `body`, or else the oldest.
+    pub(crate) fn take_reserved(&mut self, namespace: &str, body: &str) -> Option<SocketRef> {
+        let in_namespace = || self.reserved.iter().enumerate().filter(|(_, socket)| socket.namespace == namespace);
+        let named = in_namespace().find(|(_, socket)| body.contains(&*socket.socket));
+        let socket = self.reserved.remove(named.or_else(|| in_namespace().next())?.0);
+        self.reserved.shrink_to_fit();
+        Some(socket)
+    }
+}
