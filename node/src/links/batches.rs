@@ -16,6 +16,7 @@ use crate::{
     worker::{
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
         causes::Sender,
+        command::Bulk,
         link::Link,
         progress::Routed,
         room_index::{RoomIndex, ShardSet, Wildcard, bucket},
@@ -100,6 +101,16 @@ impl<'a> Batches<'a> {
         if position > 0 && self.context.mesh.is_some() {
             self.sender.note_removal(bulk);
             self.removal = Some(position);
+        }
+    }
+
+    /// Adds a bulk operation, and closes the sockets on which it gives an overtaken removal an effect.
+    pub(super) async fn push_bulk(&mut self, bulk: Arc<Bulk>) {
+        // While this function holds the operation, no other link counts it as applied.
+        self.push_shared(&Shared::Bulk(bulk.clone()));
+        for (source, overtaken) in self.context.workers.causes().affected_by(self.link.hello().source(), &bulk) {
+            self.flush().await;
+            removals::close_concerned(self.context, source, Some(&overtaken.into()));
         }
     }
 

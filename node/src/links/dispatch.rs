@@ -270,7 +270,7 @@ impl<'a> Dispatcher<'a> {
                 let reply = JointReply::counting(link.clone(), request);
                 batches.push_shared(&Shared::BroadcastAck { broadcast: Arc::new(broadcast), timeout, reply });
             }
-            Command::Bulk(bulk) => batches.push_shared(&Shared::Bulk(Arc::new(bulk))),
+            Command::Bulk(bulk) => batches.push_bulk(Arc::new(bulk)).await,
             Command::Publish(publish) => self.publish(Arc::new(publish), bytes).await,
             Command::Read { request, namespace, room, range } => {
                 let (key, share) = (RoomKey::new(&namespace, &room), batches.take_share(&self.reads, 1).await);

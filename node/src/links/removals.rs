@@ -6,6 +6,7 @@
 //!
 //! A node that lacks a named removal pauses the link. If the removal is overdue, the node *settles* it: it requests the
 //! operation from its peers, and closes the sockets that this would change. The other clients are then served again.
+//! Until that operation arrives, a later one can give it an effect on further sockets, which are then closed too.
 //!
 //! Invariants:
 //! - No operation reaches a socket on which a removal that precedes it is outstanding.
@@ -60,9 +61,19 @@ pub(crate) async fn watch(context: &Context) {
     loop {
         context.workers.removal_check().wanted().await;
         let began = clock::now();
-        await_named(context, audit::last_removals(context).await).await;
+        await_named(context, timeout(REQUESTS_MAX, request_latest(context)).await.unwrap_or_default()).await;
         context.workers.removal_check().complete(began);
         context.send_to_shards(|| WorkerMessage::Checked);
+    }
+}
+
+/// Repeats the request until a peer replies. None may do so just after this node has been paused or cut off.
+async fn request_latest(context: &Context) -> Stamp {
+    loop {
+        match audit::last_removals(context).await {
+            Some(removals) => return removals,
+            None => sleep(REQUEST_PAUSE).await,
+        }
     }
 }
 
@@ -129,10 +140,16 @@ async fn settle(context: &Context, (source, position): Cause) {
             "an instance's changes of rooms are late; closing the connections that they concern"
         );
         outstanding.iter().flat_map(|bulks| bulks.iter()).for_each(|bulk| prevent_recovery(context, bulk));
-        let link = context.workers.links().iter().find(|link| link.hello().source() == source).map(|link| link.id());
-        context.send_to_shards(|| WorkerMessage::Overdue(link, outstanding.clone()));
+        outstanding.iter().for_each(|bulks| causes.overtake(source, bulks));
+        close_concerned(context, source, outstanding.as_ref());
     }
     causes.settle((source, upto));
+}
+
+/// Closes the sockets that these removals of a sender would change now, or all if they are unknown.
+pub(super) fn close_concerned(context: &Context, source: u64, bulks: Option<&Arc<[Arc<Bulk>]>>) {
+    let link = context.workers.links().iter().find(|link| link.hello().source() == source).map(|link| link.id());
+    context.send_to_shards(|| WorkerMessage::Overdue(link, bulks.cloned()));
 }
 
 /// The removals after the position `after`, and the position up to which they are complete.

@@ -133,6 +133,16 @@ impl Causes {
         self.0.lock().settle(upto, clock::now());
     }
 
+    /// Records removals that later operations will precede.
+    pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) {
+        self.0.lock().overtake(source, bulks);
+    }
+
+    /// For each sender but `own`, the overtaken removals that may have another effect after `later`.
+    pub(crate) fn affected_by(&self, own: u64, later: &Bulk) -> Vec<(u64, Vec<Arc<Bulk>>)> {
+        self.0.lock().affected_by(own, later)
+    }
+
     /// Completes when a removal has taken effect, or has been settled.
     pub(crate) async fn reached(&self, (source, position): Cause) {
         loop {

@@ -26,6 +26,7 @@ describe("a socket's worker and its node agree on its rooms", () => {
     worker.io.emit("news", "all");
     await eventually(() => received(client, "news").includes("all"));
     assert.deepEqual([...ROOMS.filter((room) => socket.rooms.has(room)), "all"], received(client, "news"));
+    return socket;
   }
 
   const [leave, join] = ["socketsLeave", "socketsJoin"].map((call) => (room) => (selected) => selected[call](room));
@@ -41,4 +42,9 @@ describe("a socket's worker and its node agree on its rooms", () => {
     "a socketsJoin that selects by a room which it has gained": [[], join("a"), ({ nsp }) => nsp.in("a").socketsJoin("team")],
   };
   for (const [name, crossing] of Object.entries(CROSSINGS)) test(`after ${name}`, () => cross(...crossing));
+
+  test("and a separate worker's socketsLeave also ends a membership of which it has not read yet", async () => {
+    const socket = await cross([], join("team"), ({ nsp }) => nsp.in("team").socketsLeave("team"));
+    assert.ok(!socket.rooms.has("team"));
+  });
 });

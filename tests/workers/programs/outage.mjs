@@ -14,8 +14,8 @@ import { INSTANCES } from "./values.mjs";
 
 /** A longer fault can end a link, and so the connections that it carries to another instance's process. */
 const LINK_OUTLASTS_MS = 2500;
-/** After a longer fault, a node closes the clients that have missed a job's events, and so also the test's own. */
-const JOBS_OUTLAST_MS = 3000;
+/** Whether the node may lose a job's events. It then closes their recipients, and so also the test's own client. @param {Fault} fault */
+const outlastsJobs = ({ kind, ms }) => kind !== "split" || ms > 3000;
 
 /** One fault on one deployment. It begins when all programs are ready for it. */
 export class Outage {
@@ -47,7 +47,7 @@ export function around({ users, steps }, fault) {
     turn.user === undefined ? (fault.instance + 1 + ((n + turn.shift) % 2)) % INSTANCES : users[turn.user].instance;
   const turns = steps.map((turn, n) => ({ ...turn, instance: instanceOf(turn, n) })).filter(({ instance }) => instance !== fault.instance);
   const numbered = (/** @type {Step} */ turn, /** @type {number} */ n) => (turn.operation.op === "emit" ? { ...turn.operation, event: "event", args: [n + 1] } : turn.operation);
-  return { users, steps: turns.map((turn, n) => ({ ...turn, by: fault.ms > JOBS_OUTLAST_MS ? "act" : turn.by, operation: numbered(turn, n) })) };
+  return { users, steps: turns.map((turn, n) => ({ ...turn, by: outlastsJobs(fault) ? "act" : turn.by, operation: numbered(turn, n) })) };
 }
 
 /** @param {Observation["users"][number]} user */

@@ -150,6 +150,13 @@ for (const language of LANGUAGES) {
       await comparison.searchOutages({ seed: 1, count: 60, faults });
     });
 
+    test("a late join does not undo the removal that has followed it", async () => {
+      const calls = language === "node" ? [bulk("socketsJoin", id(0), "a"), bulk("socketsLeave", "a", "a")] : [{ op: "enter_room", sid: id(0), room: "a" }, { op: "close_room", room: "a" }];
+      const steps = (shift) => [...calls, emit("a")].map((operation) => ({ step: "turn", by: "act", shift, operation }));
+      const programs = [0, 1].map((shift) => ({ users: [at(1, "a")], steps: steps(shift) }));
+      assert.deepEqual(await comparison.compareDuring(programs, { kind: "split", instance: 1, ms: 2000 }), []);
+    });
+
     test("the comparison reports a documented difference", async () => {
       const [joined, addressed] = language === "node" ? ["7", [special("named", "7")]] : ["a", [null, "b"]];
       const difference = await comparison.compare({ users: [at(0, joined)], steps: [act(emit(...addressed))] });

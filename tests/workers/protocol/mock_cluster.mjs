@@ -41,6 +41,7 @@ export class MockNode {
   }
 
   upgrade(socket) {
+    if (this.isPaused) return void socket.on("error", () => {}).resume().on("end", () => socket.end());
     const headers = `Connection: Upgrade\r\nUpgrade: starling-worker/1\r\nStarling-Node: ${this.number}\r\nStarling-Revision: ${this.revision}`;
     const splitter = new Splitter();
     socket.write(`HTTP/1.1 101 Switching Protocols\r\n${headers}\r\n\r\n`);

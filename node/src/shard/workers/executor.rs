@@ -279,15 +279,19 @@ impl<G: Host> Executor<'_, G> {
     }
 
     fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
+        let crossed = changes::crossed(self.gateway, target, self.link);
         let keys = match action {
             BulkAction::Membership(_) => changes::select(self.gateway, target, self.link.id()),
             BulkAction::Disconnect { .. } => self.gateway.selector().select(target, self.link.id()),
         };
-        for key in keys {
+        let at_worker = keys.len();
+        // The node applies the operation to these once more, like that of another sender.
+        for (index, key) in keys.into_iter().chain(crossed).enumerate() {
             let Some(socket) = self.gateway.clients().socket_in(key, &target.namespace) else { continue };
             let connections = &self.gateway.workers().connections;
-            let is_own =
-                connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
+            let is_own = index < at_worker
+                && connections.belongs_to(key, self.link.id())
+                && connections.is_at_worker(key, &target.namespace);
             match action {
                 BulkAction::Membership(change) => {
                     replayer::explain_bulk(self.gateway, &socket, change);

@@ -9,11 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Cause, Stamp};
-use crate::worker::command::Bulk;
+use crate::worker::command::{Bulk, BulkAction};
 
 /// As long as the peers keep the tail of a sender that has ended.
 const NAMED_FOR: Duration = Duration::from_secs(600);
@@ -76,6 +77,8 @@ pub(super) struct Progress {
     settled: u64,
     /// Those that a shard may not have applied, oldest first. The budgets of the sender's link bound their number.
     unapplied: VecDeque<(u64, Weak<Bulk>)>,
+    /// The settled ones that have not arrived.
+    overtaken: Vec<Arc<Bulk>>,
 }
 
 impl Progress {
@@ -86,6 +89,21 @@ impl Progress {
 
     pub(super) fn settle(&mut self, position: u64) {
         self.settled = self.settled.max(position);
+    }
+
+    pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>]) {
+        let known = self.overtaken.last().map_or(0, |bulk| bulk.position);
+        self.overtaken.extend(bulks.iter().filter(|bulk| bulk.position > known).cloned());
+    }
+
+    /// The overtaken removals after the position `passed` whose effect depends on a room that `later` changes.
+    pub(super) fn affected_by(&mut self, later: &Bulk, passed: u64) -> Vec<Arc<Bulk>> {
+        self.overtaken.retain(|bulk| bulk.position > passed);
+        let depends = |bulk: &&Arc<Bulk>| {
+            let mut rooms = bulk.target.rooms.iter().chain(&bulk.target.except).chain(changed_rooms(bulk));
+            bulk.target.namespace == later.target.namespace && rooms.any(|room| changed_rooms(later).contains(room))
+        };
+        self.overtaken.iter().filter(depends).cloned().collect()
     }
 
     /// The position up to which no removal is outstanding, if the shards have been sent the operations up to `passed`.
@@ -105,4 +123,8 @@ impl Progress {
         {
         }
     }
+}
+
+fn changed_rooms(bulk: &Bulk) -> &[ByteString] {
+    if let BulkAction::Membership(change) = &bulk.action { change.rooms() } else { &[] }
 }

@@ -147,6 +147,16 @@ impl Table {
         }
     }
 
+    pub(super) fn overtake(&mut self, source: u64, bulks: &[Arc<Bulk>]) {
+        self.senders.entry(source).and_modify(|sender| sender.removals.overtake(bulks));
+    }
+
+    pub(super) fn affected_by(&mut self, own: u64, later: &Bulk) -> Vec<(u64, Vec<Arc<Bulk>>)> {
+        let others = self.senders.iter_mut().filter(|(source, _)| **source != own);
+        let affected = others.map(|(source, sender)| (*source, sender.removals.affected_by(later, sender.passed)));
+        affected.filter(|(_, bulks)| !bulks.is_empty()).collect()
+    }
+
     /// The entry of a sender that a stamp names.
     fn named(&mut self, source: u64, now: Instant) -> Option<&mut Entry> {
         if self.senders.len() >= SENDERS_MAX && !self.senders.contains_key(&source) {

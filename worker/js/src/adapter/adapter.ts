@@ -300,7 +300,7 @@ export class StarlingAdapter extends Adapter {
     const connection = admittedConnection(socket);
     if (connection && !sessions.mayEndAnyTime(socket)) {
       connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesFor(socket, rooms)));
-      if (change === "leave") connection.link.shareRemoval?.(this.nsp.name, id);
+      if (change === "leave" || !connection.link.responsive) connection.link.shareRemoval?.(this.nsp.name, id);
       sessions.held.countChange(socket);
       sessions.saver.saveAfterHandlers(socket);
     } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
@@ -314,7 +314,13 @@ export class StarlingAdapter extends Adapter {
   #applied(id: string): Promise<void> | undefined {
     const connection = admittedConnection(this.nsp.sockets.get(id));
     connection?.link.writeEarly();
-    return connection && new LazyPromise(() => connection.link.syncConnection(connection.conn));
+    return connection && new LazyPromise(() => this.#sync(connection, id));
+  }
+
+  async #sync({ link, conn }: Connection, id: string): Promise<void> {
+    await link.syncConnection(conn);
+    // The caller goes on, so another sender's later removal could overtake a join.
+    if (link.isOpen && !link.responsive) link.shareRemoval?.(this.nsp.name, id);
   }
 
   async #request(call: string, query: Query, timeout?: number): Promise<unknown[]> {

@@ -124,7 +124,7 @@ export class Broadcaster {
     const marker = frames.at(publication.number, frames.publish(0, 0, publication));
     this.#number = publication.number;
     this.#cluster.backlog.keep(marker);
-    this.#cluster.stamp();
+    this.#cluster.beginPublish();
     const submitter = this.#submit(publication, SUBMIT);
     for (const link of this.#cluster.share(marker, false, submitter)) link.send(marker);
   }

@@ -33,6 +33,8 @@ import type { Transport } from "./transport.js";
 
 const DRAIN_POLL_MS = 10;
 const TIMINGS_TICKS = 4;
+/** A node holds operations behind a stored event for less than this: 5 s. */
+const HELD_TICKS = 20;
 /** How long a worker that closes waits for the links over which it must resend operations. */
 const RELINK_MS = 3000;
 
@@ -92,6 +94,7 @@ export class Cluster {
   readonly #stopped = new AbortController();
   #fanout = new Fanout([]);
   #lastWorkers: string[] = [];
+  #publishedAt = -Infinity;
   #wasIntact = false;
   #guarded = false;
   #started = false;
@@ -181,6 +184,12 @@ export class Cluster {
   share(run: Buffer, volatile = false, except?: Link): readonly Link[] {
     this.stamp();
     return this.#fanout.share(run, volatile, except);
+  }
+
+  /** Must precede the frames of a stored event. */
+  beginPublish(): void {
+    this.#publishedAt = tickCount();
+    this.stamp();
   }
 
   /** Makes each node apply the later frames after the removals that this worker can know. */
@@ -428,8 +437,8 @@ export class Cluster {
     this.#setMembers(view, view.ahead ?? nodes);
     this.absences.listed(view.node, link, workers, own);
     link.draining = draining;
-    const isRemote = link.ordersRemovals && nodes.length > 1 && !own.includes(this.#handler.hello().id);
-    link.shareRemoval = isRemote ? this.#shareRemoval : undefined;
+    const share = own.includes(this.#handler.hello().id) ? this.#shareIfHeld : this.#shareRemoval;
+    link.shareRemoval = link.ordersRemovals && nodes.length > 1 ? share : undefined;
     this.#guarded ||= guarded;
     this.#lastWorkers = [...this.workers];
     view.settle?.();
@@ -441,6 +450,11 @@ export class Cluster {
   /** A leave of no rooms changes nothing, but the nodes announce it, and later events wait for it. */
   readonly #shareRemoval = (namespace: string, id: string): void =>
     this.sendPark(frames.bulkLeave({ namespace, rooms: [id], except: [] }, LOCAL, []));
+
+  /** The process's own node applies a removal before any peer sees its effects, unless it waits behind a stored event. */
+  readonly #shareIfHeld = (namespace: string, id: string): void => {
+    if (tickCount() - this.#publishedAt < HELD_TICKS) this.#shareRemoval(namespace, id);
+  };
 
   readonly #closed = (link: Link, reason: StarlingError): void => {
     const { node, members, settle } = this.#views.get(link)!;

@@ -103,10 +103,13 @@ pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reach
     context.peer_call(KIND, &json(&request), TAIL_TIMEOUT).query(node).await.ok()?
 }
 
-/// Requests the last removal of each sender from all peers.
-pub(crate) async fn last_removals(context: &Context) -> Stamp {
+/// Requests the last removal of each sender from all peers. Returns `None` if there are some, and none has replied.
+pub(crate) async fn last_removals(context: &Context) -> Option<Stamp> {
     let call = context.peer_call(KIND, &json(&Request::LastRemovals), TIMEOUT / 2);
-    call.query_all::<Stamp>(&context.live_peers()).await.concat()
+    let replies = join_all(context.live_peers().into_iter().map(|node| call.query::<Stamp>(node))).await;
+    // A node of 0.7.0 refuses the request.
+    let has_replied = |reply: &Result<_, _>| matches!(reply, Ok(_) | Err(RequestError::Refused));
+    (replies.is_empty() || replies.iter().any(has_replied)).then(|| replies.into_iter().flatten().flatten().collect())
 }
 
 /// Requests a sender's removals after a position. The reply is `None` if the peer does not know that sender.

@@ -9,6 +9,7 @@ use mesh::room::RoomKey;
 
 use super::membership::{Membership, member};
 use crate::{
+    formats::conn_key::ConnKey,
     shard::{
         socket_ref::SocketRef,
         workers::{
@@ -19,7 +20,7 @@ use crate::{
     },
     worker::{
         command::{Change, Target},
-        link::LinkId,
+        link::{Link, LinkId},
         room_types::{self, Member, Part, RoomType, Step},
     },
 };
@@ -131,4 +132,19 @@ pub(crate) fn select(gateway: &impl Host, target: &Target, sender: LinkId) -> Ke
         }
     }
     keys
+}
+
+/// The sender's own connections that a bulk operation selects after reports that the sender has not read.
+///
+/// A worker on another machine can learn of a report's cause first, so the operation must not count as the earlier one.
+pub(crate) fn crossed(gateway: &impl Host, target: &Target, sender: &Link) -> Vec<ConnKey> {
+    let connections = &gateway.workers().connections;
+    let own =
+        connections.unseen().keys().filter(|key| !sender.hello().is_own && connections.belongs_to(*key, sender.id()));
+    let is_selected = |socket: &SocketRef| {
+        let at_node = |name: &str| member(gateway, socket, &room_key(&target.namespace, name));
+        target.types.selects(&target.rooms, &target.except, &socket.socket, at_node)
+    };
+    let sockets = own.filter_map(|key| gateway.clients().socket_in(key, &target.namespace));
+    sockets.filter(is_selected).map(|socket| socket.key).collect()
 }

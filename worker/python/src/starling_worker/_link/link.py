@@ -60,8 +60,7 @@ class Link:
         self.has_had_clients = False
         self.orders_removals = False
         """Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not."""
-        self.shares_removals = False
-        """Whether another sender's event could overtake a leave or a disconnect on this link."""
+        self.is_to_own_node = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()
         """The frames that have been read, and wait for their pass."""

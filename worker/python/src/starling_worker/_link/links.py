@@ -31,6 +31,9 @@ from .requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 
 log = logging.getLogger("starling_worker")
 
+# A node holds operations behind a stored event for less than this.
+_HELD_SECONDS = 5
+
 _UNLINKED = (
     "Broadcasts and room changes can be lost while no node is linked. Use a starling_worker.Emitter, which retries, "
     "and with an AsyncServer await use_starling on the event loop that keeps running"
@@ -50,6 +53,7 @@ class Links:
         self._fanout = Fanout([])
         self.rules = StorageRules()
         self.removals = Removals()
+        self._published_at = -math.inf
         self._position = 0
         # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
         self._shared = 0
@@ -126,7 +130,7 @@ class Links:
             link.allow_silence(limits["silence_ms"] / 1000)
             self._backlog.limit_to(limits["backlog_bytes"])
         self._members = {each["node"] for each in cluster["nodes"]}
-        link.shares_removals = link.orders_removals and len(self._members) > 1 and self.id not in cluster["own"]
+        link.is_to_own_node = self.id in cluster.get("own", ())
         self._forget_rules()
         for node in self._members:
             self._backlog.listed(node)
@@ -225,7 +229,9 @@ class Links:
 
         A leave of no rooms changes nothing, but the nodes announce it, and later events wait for it.
         """
-        if link.shares_removals:
+        # The own node applies it before any peer sees its effects, unless it waits behind a stored event.
+        may_be_late = not link.is_to_own_node or time.monotonic() - self._published_at < _HELD_SECONDS
+        if may_be_late and link.orders_removals and len(self._members) > 1:
             self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
 
     def send_park(self, frame: bytes) -> None:
@@ -238,6 +244,7 @@ class Links:
 
     def broadcast(self, to: Target, packet: Packet, for_replay: bool = False) -> None:
         if for_replay or (len(to.rooms) == 1 and self.rules.has_history(*to.rooms)):
+            self._published_at = time.monotonic()
             self._publish(to, outgoing.FOR_REPLAY if for_replay else 0, packet)
         else:
             self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)

@@ -208,7 +208,7 @@ class Sockets:
         with self.lock:
             socket, applied = self.find(sid, namespace), None
             if socket and socket.admission is not Admission.PENDING and not socket.parked:
-                applied = self._sync(socket.connection)
+                applied = self._sync(socket)
         with self.gate.changing_rooms(socket.connection.scope) if socket and applied else contextlib.nullcontext():
             yield applied
 
@@ -319,13 +319,23 @@ class Sockets:
         self._links.requests.send(connection.link, request, frame, on_reply, Until.SILENCE)
         self.recovery.count_change(socket)
 
-    def _sync(self, connection: Connection) -> "Future[None] | None":
-        link, request = connection.link, self._links.requests.next_id()
-        if connection.is_ending or connection.released or link.silent:
+    def _sync(self, socket: Socket) -> "Future[None] | None":
+        connection, link = socket.connection, socket.connection.link
+        if connection.is_ending or connection.released:
             return None
         applied: Future[None] = new_future()
-        frame = outgoing.sync_connection(request, connection.conn)
-        self._links.requests.send(link, request, frame, lambda _: applied.set_result(None), Until.SILENCE)
+
+        def end(_: object) -> None:
+            if link.silent:
+                # The caller goes on, so another sender's later removal could overtake a join.
+                self._links.share_removal(link, socket.namespace, socket.sid)
+            applied.set_result(None)
+
+        if link.silent:
+            end(None)
+            return None
+        request = self._links.requests.next_id()
+        self._links.requests.send(link, request, outgoing.sync_connection(request, connection.conn), end, Until.SILENCE)
         return applied
 
     def _own_stand_in(self, sid: Hashable, namespace: str) -> Socket | None:
