@@ -75,7 +75,8 @@ for (const language of LANGUAGES) {
     test("events with a narrower audience than the room are only delivered, and each reason is logged once", async () => {
       const [member, a, b] = await Promise.all([Page.open(one, [["join", "narrow"]]), Page.open(one), Page.open(one)]);
       await member.shown("narrow");
-      const excepted = ["staff", "twenty-letters-room1", [a.socket.id, b.socket.id]];
+      // Python's skip_sid ignores a name that cannot be an id.
+      const excepted = [language === "node" ? "staff" : "twenty-letters-room0", "twenty-letters-room1", [a.socket.id, b.socket.id]];
       const steps = [text(0, member.socket.id), text(1, ["narrow", "wide"]), ...excepted.map((except, n) => text(2 + n, "narrow", except))];
       await send(...steps, ...steps);
       assert.deepEqual(await member.shown("narrow"), [...range(5), ...range(5)]);
