@@ -8,7 +8,7 @@ const io = new Server(server, JSON.parse(process.env.OPTIONS));
 io.on("call", (reply) => reply());
 io.on("connection", (socket) => {
   socket.on("count", async (reply) => {
-    const queries = [io.fetchSockets(), io.serverSideEmitWithAck("call"), io.timeout(80_000).emitWithAck("question")];
+    const queries = [io.fetchSockets(), io.serverSideEmitWithAck("call"), io.timeout(25_000).emitWithAck("question")];
     reply(await Promise.all(queries.map((query) => query.then(({ length }) => length, ({ message }) => message))));
   });
 });

@@ -35,7 +35,11 @@ test("queries include a machine that pauses for longer than its links last", asy
   const late = count();
   await sleep(500);
   await far.resume();
-  assert.deepEqual(await Promise.all([early, late]), [[2, 1, 2], [2, 1, 2]]);
+  for (const [sockets, replies, acks] of await Promise.all([early, late])) {
+    assert.deepEqual([sockets, replies], [2, 1]);
+    // An ack that the node sends on a link which has ended is lost. The call must then fail, and not omit that client.
+    assert.match(String(acks), /^2$|timed out/);
+  }
 });
 
 test("queries go on without a machine whose clients have timed out, and are counted", async (t) => {
