@@ -2,7 +2,8 @@
 //!
 //! A node announces each removal to its workers before a client can react to it. A worker names those removals before
 //! its next operation, and resends them with it. A feed names those that its node has. A stored message that arrives
-//! without its marker has no stamp, so it waits for all the removals that the peers have.
+//! without its marker has no stamp, so it waits for all the removals that the peers have. If no peer lists them, its
+//! room's members are closed.
 //!
 //! A node that lacks a named removal pauses the link. If the removal is overdue, the node *settles* it: it requests the
 //! operation from its peers, and closes the sockets that this would change. The other clients are then served again.
@@ -12,7 +13,7 @@
 //! - No operation reaches a socket on which a removal that precedes it is outstanding.
 //! - Settling needs no link of a worker, so links that wait for each other all go on.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -26,7 +27,7 @@ use crate::{
     shard::{context::Context, workers::moves::audit},
     worker::{
         batch::WorkerMessage,
-        causes::{Cause, Stamp, Standing},
+        causes::{Cause, Outcome, Stamp, Standing},
         command::{Bulk, BulkAction, Change},
         event::Event,
         journal::{Effect, Entry},
@@ -61,16 +62,21 @@ pub(crate) async fn watch(context: &Context) {
     loop {
         context.workers.removal_check().wanted().await;
         let began = clock::now();
-        await_named(context, timeout(REQUESTS_MAX, request_latest(context)).await.unwrap_or_default()).await;
-        context.workers.removal_check().complete(began);
+        let latest = timeout(REQUESTS_MAX, request_latest(context)).await;
+        let outcome = if latest.is_ok() { Outcome::Complete } else { Outcome::Unknown };
+        await_named(context, latest.unwrap_or_default()).await;
+        context.workers.removal_check().end(began, outcome);
         context.send_to_shards(|| WorkerMessage::Checked);
     }
 }
 
 /// Repeats the request until a peer replies. None may do so just after this node has been paused or cut off.
 async fn request_latest(context: &Context) -> Stamp {
+    // A peer that is declared dead meanwhile may still have had a removal.
+    let mut peers = BTreeSet::new();
     loop {
-        match audit::last_removals(context).await {
+        peers.extend(context.live_peers());
+        match audit::last_removals(context, &peers).await {
             Some(removals) => return removals,
             None => sleep(REQUEST_PAUSE).await,
         }
@@ -140,8 +146,7 @@ async fn settle(context: &Context, (source, position): Cause) {
             "an instance's changes of rooms are late; closing the connections that they concern"
         );
         outstanding.iter().flat_map(|bulks| bulks.iter()).for_each(|bulk| prevent_recovery(context, bulk));
-        outstanding.iter().for_each(|bulks| causes.overtake(source, bulks));
-        close_concerned(context, source, outstanding.as_ref());
+        close_concerned(context, source, outstanding.filter(|bulks| causes.overtake(source, bulks)).as_ref());
     }
     causes.settle((source, upto));
 }

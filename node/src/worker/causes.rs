@@ -26,7 +26,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use mesh::NodeId;
 use parking_lot::Mutex;
 
-pub(crate) use self::removals::Check;
+pub(crate) use self::removals::{Check, Outcome};
 use self::{backlog::QUIET, table::Table};
 use super::command::Bulk;
 use crate::{
@@ -133,9 +133,9 @@ impl Causes {
         self.0.lock().settle(upto, clock::now());
     }
 
-    /// Records removals that later operations will precede.
-    pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) {
-        self.0.lock().overtake(source, bulks);
+    /// Records removals that later operations will precede. Returns false if the sender has too many of those.
+    pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
+        self.0.lock().overtake(source, bulks)
     }
 
     /// For each sender but `own`, the overtaken removals that may have another effect after `later`.

@@ -405,6 +405,17 @@ pub(crate) struct Bulk {
     pub(crate) position: u64,
 }
 
+impl Bulk {
+    pub(crate) fn changed_rooms(&self) -> &[ByteString] {
+        if let BulkAction::Membership(change) = &self.action { change.rooms() } else { &[] }
+    }
+
+    /// Whether it names no rooms to change. A worker thus tells all nodes that it has changed one of its own sockets.
+    pub(crate) fn is_notice(&self) -> bool {
+        matches!(&self.action, BulkAction::Membership(change) if change.rooms().is_empty())
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) enum BulkAction {
     Membership(Change),

@@ -94,7 +94,7 @@ export class Comparison {
           if (actual.reason && !expected.at(-1).reason) this.#totals.closed++;
           return problem ? `In the mode ${deployment.name}, during ${JSON.stringify(fault)}, user ${user} ${problem}` : [];
         });
-        return problems.length > 0 ? [listing(program), ...problems].join("\n") : [];
+        return problems.length > 0 ? [...problems, listing(program)].join("\n") : [];
       });
     };
     return (await Promise.all(this.#deployments.filter(({ mode }) => mode === "mesh").map(compareOn))).flat();

@@ -4,6 +4,7 @@ import { EventEmitter } from "node:events";
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { programOf } from "../../support/service/release.mjs";
 import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
@@ -161,12 +162,13 @@ export class Deployment {
   }
 
   /** Returns the function that ends the fault. @param {import("./outage.mjs").Fault} fault */
-  async disturb({ kind, instance }) {
+  async disturb({ kind, instance, cutAfterMs }) {
     const [machine, next] = [instance, (instance + 1) % INSTANCES].map((slot) => this.#slots[slot].instance.machine);
     if (kind === "pause") await machine.signal("STOP");
     else if (kind === "split") await machine.cutFrom(next);
     else await machine.block("udp").then(() => machine.block("tcp"));
-    return () => (kind === "pause" ? machine.signal("CONT") : machine.unblock());
+    const cut = cutAfterMs && sleep(cutAfterMs).then(() => this.disturb({ kind: "cut", instance }));
+    return () => (kind === "pause" ? machine.signal("CONT") : Promise.resolve(cut).then(() => machine.unblock()));
   }
 
   healthy() {

@@ -52,7 +52,7 @@ function nodeVocabulary({ shared = [], empty = [], local = [] }) {
   const query = fc.oneof(op("fetchSockets", target), op("emitWithAck", { ...target, ...event }), op("serverSideEmit"));
   const detached = weighted([3, emit], [1, bulk(bulkTarget)]);
   return {
-    invitation: turnOf(op("socketsJoin", { to: list(userId, 1, 2), rooms }), true),
+    invitation: weighted([2, turnOf(op("socketsJoin", { to: list(userId, 1, 2), rooms }), true)], [1, ownTurnOf(op("join", { rooms, awaited: fc.boolean() }))]),
     removal: weighted(
       [6, turnOf(op("socketsLeave", { to: recipients(roomOrUser(shared)), rooms }), true)],
       [1, turnOf(op("disconnectSockets", { to: list(roomOrUser(shared), 1, 1), close: fc.boolean() }), true)],

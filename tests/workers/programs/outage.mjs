@@ -8,7 +8,8 @@ import { INSTANCES } from "./values.mjs";
 /**
  * @typedef {import("./generate.mjs").Program} Program
  * @typedef {import("./generate.mjs").Step} Step
- * @typedef {{ kind: "cut" | "split" | "pause", instance: number, ms: number }} Fault A `split` cuts it off only from the next instance.
+ * @typedef {{ kind: "cut" | "split" | "pause", instance: number, ms: number, cutAfterMs?: number }} Fault
+ *   A `split` cuts it off only from the next instance, and after `cutAfterMs` from both.
  * @typedef {{ users: { rooms: string[], reason?: string, events: unknown[][] }[] }} Observation
  */
 
@@ -37,7 +38,7 @@ export class Outage {
     const place = --this.#missing;
     if (place === 0) this.#begin();
     await this.begun;
-    await sleep((place * 61) % (this.fault.ms / 2));
+    await sleep((place * 61) % ((this.fault.cutAfterMs ?? this.fault.ms) / 2));
   }
 }
 

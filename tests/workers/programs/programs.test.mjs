@@ -157,6 +157,30 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await comparison.compareDuring(programs, { kind: "split", instance: 1, ms: 2000 }), []);
     });
 
+    const change = (op, user, room) => (language === "node" ? { op, room, rooms: [room] } : { op: op === "join" ? "enter_room" : "leave_room", sid: id(user), room });
+    const own = (user, op, room) => ({ step: "turn", by: "act", user, operation: change(op, user, room) });
+    const closeRoom = (room) => (language === "node" ? bulk("socketsLeave", room, room) : { op: "close_room", room });
+    /** Turn `n` of a program, in the process of the instance that follows the faulty one by `distance`. */
+    const turn = (n, distance, operation) => ({ step: "turn", by: "act", shift: (n + distance + 1) % 2, operation });
+
+    test("while a stored event waits for a paused instance, a needless leave disconnects nobody and a join stays before its removal", async () => {
+      const needless = { users: [at(0, "a", STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "leave", "b"), turn(2, 2, emit("a"))] };
+      const joining = { users: [at(0, STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "join", "a"), turn(2, 2, closeRoom("a")), turn(3, 2, emit("a"))] };
+      // Each program has its own namespace, so the paused instance stores the room of some.
+      assert.deepEqual(await comparison.compareDuring(Array(5).fill([needless, joining]).flat(), { kind: "pause", instance: 2, ms: 4000 }), []);
+    });
+
+    test("a removal follows a join that the user's process has sent across a cut", async () => {
+      // With `route_by`, user 1 connects to instance 1.
+      const program = { users: [at(2), at(0)], steps: [own(1, "join", "a"), turn(1, 1, closeRoom("a")), turn(2, 1, emit("a"))] };
+      assert.deepEqual(await comparison.compareDuring([program], { kind: "cut", instance: 1, ms: 1200 }), []);
+    });
+
+    test("a stored event does not pass a removal that no peer can list", async () => {
+      const program = { users: [at(0, STORED)], steps: [turn(0, 1, closeRoom(STORED)), turn(1, 1, emit(STORED))] };
+      assert.deepEqual(await comparison.compareDuring(Array(10).fill(program), { kind: "split", instance: 0, cutAfterMs: 600, ms: 8000 }), []);
+    });
+
     test("the comparison reports a documented difference", async () => {
       const [joined, addressed] = language === "node" ? ["7", [special("named", "7")]] : ["a", [null, "b"]];
       const difference = await comparison.compare({ users: [at(0, joined)], steps: [act(emit(...addressed))] });

@@ -19,7 +19,9 @@ use super::{
         storage::{self, Request},
     },
     recovery::{announcer, restorer::Restorer},
-    sockets::{closing::close, continuity, membership::Membership, replayer, retainer, tracker::Tracker},
+    sockets::{
+        closing::close, continuity, late_removals, membership::Membership, replayer, retainer, tracker::Tracker,
+    },
     state::Workers,
 };
 use crate::{
@@ -62,7 +64,7 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
             WorkerMessage::Checked => self.gateway.workers_mut().order.handle_tick(self.now),
             WorkerMessage::Overdue(link, bulks) => {
-                continuity::handle_overdue(self.gateway, link, bulks.as_deref(), self.now);
+                late_removals::handle_overdue(self.gateway, link, bulks.as_deref(), self.now);
             }
             WorkerMessage::Batch(Batch { link, inputs, turn, lease, .. }) => {
                 self.gateway.workers_mut().order.hold_for_turn(turn);

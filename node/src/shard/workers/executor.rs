@@ -24,9 +24,9 @@ use super::{
     recovery::restorer::Restorer,
     sockets::{
         cancellation::cancel,
-        changes::{self, Changes},
+        changes::{self, Changes, Selection},
         closing::{self, close},
-        continuity, identity,
+        identity, late_removals,
         membership::Membership,
         replayer::{self, Replayer},
         retainer,
@@ -278,18 +278,15 @@ impl<G: Host> Executor<'_, G> {
         self.gateway.workers_mut().order.note_marker_delivered(&room);
     }
 
-    fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
-        let crossed = changes::crossed(self.gateway, target, self.link);
-        let keys = match action {
-            BulkAction::Membership(_) => changes::select(self.gateway, target, self.link.id()),
-            BulkAction::Disconnect { .. } => self.gateway.selector().select(target, self.link.id()),
-        };
-        let at_worker = keys.len();
-        // The node applies the operation to these once more, like that of another sender.
-        for (index, key) in keys.into_iter().chain(crossed).enumerate() {
+    fn bulk(&mut self, bulk: &Bulk) {
+        let Bulk { target, action, .. } = bulk;
+        let Selection { selected, crossed } = changes::select(self.gateway, bulk, self.link);
+        late_removals::close_joining(self.gateway, self.link.id(), bulk, &selected, self.now);
+        let crossed = crossed.into_iter().map(|key| (key, true));
+        for (key, has_crossed) in selected.into_iter().map(|key| (key, false)).chain(crossed) {
             let Some(socket) = self.gateway.clients().socket_in(key, &target.namespace) else { continue };
             let connections = &self.gateway.workers().connections;
-            let is_own = index < at_worker
+            let is_own = !has_crossed
                 && connections.belongs_to(key, self.link.id())
                 && connections.is_at_worker(key, &target.namespace);
             match action {
@@ -334,7 +331,7 @@ impl<G: Host> Executor<'_, G> {
 
 /// Delivers the oldest frames of a room, up to the first that waits for a marker.
 pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
-    while !continuity::awaits_removals(gateway, room, now)
+    while !late_removals::holds_message(gateway, room, now)
         && let Some(Release { mut frame, only, timed_out }) =
             gateway.workers_mut().order.sequencer_mut().release(room, now)
     {

@@ -9,6 +9,7 @@
 //! | `changes` | Keeps the rooms of a socket equal to those in its worker's tables |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `catch_up` | Sends a new member what was published before its subscription |
+//! | `late_removals` | Closes the connections that a removal reaches out of order |
 //! | `continuity` | Closes the connections that may have missed events |
 //! | `closing` | Ends a connection |
 //! | `cancellation` | Ends a socket's recovery |
@@ -23,6 +24,7 @@ pub(crate) mod changes;
 pub(crate) mod closing;
 pub(crate) mod continuity;
 pub(super) mod identity;
+pub(super) mod late_removals;
 pub(crate) mod membership;
 pub(super) mod replayer;
 pub(crate) mod retainer;

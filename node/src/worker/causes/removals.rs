@@ -14,11 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Cause, Stamp};
-use crate::worker::command::{Bulk, BulkAction};
+use crate::worker::command::Bulk;
 
 /// As long as the peers keep the tail of a sender that has ended.
 const NAMED_FOR: Duration = Duration::from_secs(600);
 const SENDERS_MAX: usize = 1_024;
+/// The bound for the overtaken removals of one sender.
+const OVERTAKEN_BYTES_MAX: usize = 1 << 20;
 
 /// The position of each sender's last removal, and when it came.
 #[derive(Debug, Default)]
@@ -47,26 +49,35 @@ impl Latest {
 #[derive(Debug, Default)]
 pub(crate) struct Check {
     wanted: Notify,
-    /// When the last complete comparison began.
-    began: Mutex<Option<Instant>>,
+    /// When the last comparison with each outcome began.
+    began: Mutex<BTreeMap<Outcome, Instant>>,
+}
+
+/// How a comparison has ended. The better outcome comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Outcome {
+    /// No removal that the peers had is outstanding.
+    Complete,
+    /// No peer has replied.
+    Unknown,
 }
 
 impl Check {
-    /// Whether no removal that the peers had at this time is outstanding. If one may be, this requests a comparison.
-    pub(crate) fn covers(&self, time: Instant) -> bool {
-        let covers = self.began.lock().is_some_and(|began| began >= time);
-        if !covers {
+    /// The best outcome of the comparisons that began at this time or later. If there is none, this requests one.
+    pub(crate) fn since(&self, time: Instant) -> Option<Outcome> {
+        let outcome = self.began.lock().iter().find(|(_, began)| **began >= time).map(|(outcome, _)| *outcome);
+        if outcome.is_none() {
             self.wanted.notify_one();
         }
-        covers
+        outcome
     }
 
     pub(crate) async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
-    pub(crate) fn complete(&self, began: Instant) {
-        *self.began.lock() = Some(began);
+    pub(crate) fn end(&self, began: Instant, outcome: Outcome) {
+        self.began.lock().insert(outcome, began);
     }
 }
 
@@ -91,17 +102,25 @@ impl Progress {
         self.settled = self.settled.max(position);
     }
 
-    pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>]) {
+    /// Keeps the removals after the position `passed`. Returns false, and forgets all, if they are too many.
+    pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>], passed: u64) -> bool {
         let known = self.overtaken.last().map_or(0, |bulk| bulk.position);
-        self.overtaken.extend(bulks.iter().filter(|bulk| bulk.position > known).cloned());
+        self.overtaken.extend(bulks.iter().filter(|bulk| bulk.position > known && !bulk.is_notice()).cloned());
+        self.overtaken.retain(|bulk| bulk.position > passed);
+        let names = self.overtaken.iter().flat_map(|bulk| named_rooms(bulk).chain([&bulk.target.namespace]));
+        let fits = names.map(|name| size_of::<Bulk>() + name.len()).sum::<usize>() <= OVERTAKEN_BYTES_MAX;
+        if !fits {
+            self.overtaken = Vec::new();
+        }
+        fits
     }
 
     /// The overtaken removals after the position `passed` whose effect depends on a room that `later` changes.
     pub(super) fn affected_by(&mut self, later: &Bulk, passed: u64) -> Vec<Arc<Bulk>> {
         self.overtaken.retain(|bulk| bulk.position > passed);
         let depends = |bulk: &&Arc<Bulk>| {
-            let mut rooms = bulk.target.rooms.iter().chain(&bulk.target.except).chain(changed_rooms(bulk));
-            bulk.target.namespace == later.target.namespace && rooms.any(|room| changed_rooms(later).contains(room))
+            bulk.target.namespace == later.target.namespace
+                && named_rooms(bulk).any(|room| later.changed_rooms().contains(room))
         };
         self.overtaken.iter().filter(depends).cloned().collect()
     }
@@ -125,6 +144,6 @@ impl Progress {
     }
 }
 
-fn changed_rooms(bulk: &Bulk) -> &[ByteString] {
-    if let BulkAction::Membership(change) = &bulk.action { change.rooms() } else { &[] }
+fn named_rooms(bulk: &Bulk) -> impl Iterator<Item = &ByteString> {
+    bulk.target.rooms.iter().chain(&bulk.target.except).chain(bulk.changed_rooms())
 }

@@ -147,8 +147,8 @@ impl Table {
         }
     }
 
-    pub(super) fn overtake(&mut self, source: u64, bulks: &[Arc<Bulk>]) {
-        self.senders.entry(source).and_modify(|sender| sender.removals.overtake(bulks));
+    pub(super) fn overtake(&mut self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
+        self.senders.get_mut(&source).is_none_or(|sender| sender.removals.overtake(bulks, sender.passed))
     }
 
     pub(super) fn affected_by(&mut self, own: u64, later: &Bulk) -> Vec<(u64, Vec<Arc<Bulk>>)> {

@@ -2,10 +2,14 @@
 
 use std::pin::Pin;
 
+use bytestring::ByteString;
 use futures_util::FutureExt as _;
 
 use super::*;
-use crate::runtime::simulated;
+use crate::{
+    runtime::simulated,
+    worker::command::{BulkAction, Change, Target},
+};
 
 const EFFECT: u64 = 1;
 const CAUSE: u64 = 2;
@@ -151,4 +155,21 @@ fn a_worker_yields_to_the_backlog_of_a_stall_but_not_to_steady_traffic() {
     simulated::advance(300);
     scene.causes.note_stall();
     assert_eq!(millis(pin!(scene.causes.backlog_passed())), 5);
+}
+
+#[test]
+fn overtaken_removals_are_kept_up_to_a_bound_and_until_they_arrive() {
+    let (scene, room) = (Scene::new(), ByteString::from("r".repeat(300 << 10)));
+    let leave = |position| {
+        let action = BulkAction::Membership(Change::Leave(vec![room.clone()]));
+        Arc::new(Bulk { target: Target::default(), action, position })
+    };
+    let mut cause = scene.link(CAUSE, 2);
+    assert!(scene.causes.overtake(CAUSE, &[1, 2, 3].map(leave)));
+    cause.collect(1);
+    cause.end_flush();
+    assert!(scene.causes.overtake(CAUSE, &[leave(4)]));
+    assert_eq!(scene.causes.affected_by(EFFECT, &leave(9))[0].1.len(), 3);
+    assert!(!scene.causes.overtake(CAUSE, &[leave(5)]));
+    assert!(scene.causes.affected_by(EFFECT, &leave(9)).is_empty());
 }

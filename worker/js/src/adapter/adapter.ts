@@ -122,7 +122,7 @@ export class StarlingAdapter extends Adapter {
     const socket = this.nsp.sockets.get(id);
     if (socket) for (const room of namesOf(rooms)) this.#services.sessions.left(socket, room);
     for (const room of rooms) {
-      const keys = (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : spellingsOf([room]);
+      const keys = keysToLeave(socket, room);
       if (socket) forgetUntyped(socket, room);
       for (const key of keys) void unwatched(() => super.del(id, key));
     }
@@ -300,7 +300,7 @@ export class StarlingAdapter extends Adapter {
     const connection = admittedConnection(socket);
     if (connection && !sessions.mayEndAnyTime(socket)) {
       connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesFor(socket, rooms)));
-      if (change === "leave" || !connection.link.responsive) connection.link.shareRemoval?.(this.nsp.name, id);
+      this.#share(connection.link, socket, change, [...rooms]);
       sessions.held.countChange(socket);
       sessions.saver.saveAfterHandlers(socket);
     } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
@@ -310,17 +310,22 @@ export class StarlingAdapter extends Adapter {
     }
   }
 
+  /** Keeps the operations that other senders make after a join or a leave behind it. The tables do not have it yet. */
+  #share(link: Link, socket: Socket, change: "join" | "leave", rooms: Room[]): void {
+    const has = (room: Room): boolean => unwatched(() => this.sids.get(socket.id)?.has(room) ?? false);
+    // The own node finds a join that waits. The reports of another node can be late, so any leave may be effective.
+    const isNeeded =
+      change === "join"
+        ? !link.isToOwnNode && !rooms.every(has)
+        : !link.isToOwnNode || rooms.some((room) => keysToLeave(socket, room).some(has));
+    if (isNeeded) link.shareRemoval?.(this.nsp.name, socket.id);
+  }
+
   /** Resolves when the socket's node has applied its joins and leaves, is silent or is gone. It never rejects. */
   #applied(id: string): Promise<void> | undefined {
     const connection = admittedConnection(this.nsp.sockets.get(id));
     connection?.link.writeEarly();
-    return connection && new LazyPromise(() => this.#sync(connection, id));
-  }
-
-  async #sync({ link, conn }: Connection, id: string): Promise<void> {
-    await link.syncConnection(conn);
-    // The caller goes on, so another sender's later removal could overtake a join.
-    if (link.isOpen && !link.responsive) link.shareRemoval?.(this.nsp.name, id);
+    return connection && new LazyPromise(() => connection.link.syncConnection(connection.conn));
   }
 
   async #request(call: string, query: Query, timeout?: number): Promise<unknown[]> {
@@ -337,6 +342,11 @@ export class StarlingAdapter extends Adapter {
     for (const link of this.#services.cluster.links) link.noteChange();
     this.#services.peers.requireBarrier();
   }
+}
+
+/** The entries of the adapter's tables from which a leave of this room removes a socket. */
+function keysToLeave(socket: Socket | undefined, room: Room): Room[] {
+  return (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : [...spellingsOf([room])];
 }
 
 export function adapterOf(namespace: Namespace): StarlingAdapter {

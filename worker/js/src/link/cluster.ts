@@ -437,7 +437,8 @@ export class Cluster {
     this.#setMembers(view, view.ahead ?? nodes);
     this.absences.listed(view.node, link, workers, own);
     link.draining = draining;
-    const share = own.includes(this.#handler.hello().id) ? this.#shareIfHeld : this.#shareRemoval;
+    link.isToOwnNode = own.includes(this.#handler.hello().id);
+    const share = link.isToOwnNode ? this.#shareIfHeld : this.#shareRemoval;
     link.shareRemoval = link.ordersRemovals && nodes.length > 1 ? share : undefined;
     this.#guarded ||= guarded;
     this.#lastWorkers = [...this.workers];

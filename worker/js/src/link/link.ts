@@ -70,7 +70,9 @@ export class Link {
   hasTypes = false;
   /** Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not. */
   ordersRemovals = false;
-  /** Present if another sender's event could overtake a leave or a disconnect on this link. It must follow each. */
+  /** Whether the node has started this process. */
+  isToOwnNode = false;
+  /** Present if another sender could overtake a socket's change of rooms or its disconnect on this link. It must follow each. */
   shareRemoval: ((namespace: string, id: string) => void) | undefined;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
   sendEmit: ((frame: Buffer) => void) | undefined;

@@ -14,7 +14,7 @@ use crate::{
     shard::workers::delivery::selection,
     worker::{
         batch::{Share, Shared},
-        command::Start,
+        command::{Action, Change, Start},
         link::{Link, LinkId},
     },
 };
@@ -109,6 +109,19 @@ impl Order {
 
     fn waiting(&self) -> impl Iterator<Item = &Queue> {
         self.queues.values().filter(|queue| !queue.scheduler.is_empty())
+    }
+
+    /// The joins that wait on all links but `own`, each with its connection and its rooms.
+    pub(crate) fn waiting_joins(&self, own: LinkId) -> impl Iterator<Item = (ConnKey, &[RoomKey])> {
+        let others = self.queues.values().filter(move |queue| queue.link.id() != own);
+        others.flat_map(|queue| queue.scheduler.waiting_changes()).filter_map(|(operation, footprint)| {
+            let Step::Connection(key, action, _) = &operation.step else { return None };
+            let joins = matches!(
+                action,
+                Action::Admit(_) | Action::JoinHistory { .. } | Action::Membership { change: Change::Join(_), .. }
+            );
+            joins.then_some((*key, &*footprint.changes))
+        })
     }
 
     pub(crate) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {

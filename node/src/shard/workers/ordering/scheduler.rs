@@ -146,6 +146,11 @@ impl<T> Scheduler<T> {
             .chain(self.unexamined.iter().map(|(operation, _)| operation))
     }
 
+    /// The waiting operations, if any of them changes a room.
+    pub(super) fn waiting_changes(&self) -> impl Iterator<Item = &(T, Footprint)> {
+        self.waiting.iter().take_while(|_| !self.blocked.changes.is_empty())
+    }
+
     /// The oldest waiting operation.
     pub(crate) fn oldest(&self) -> Option<&T> {
         self.waiting.front().map(|(operation, _)| operation)

@@ -189,7 +189,7 @@ impl Sequencer {
             let (room, deadline) = publisher.open.get(&number)?;
             Some(deadline.max(publisher.extended.get(room).unwrap_or(deadline)))
         });
-        deadline.is_none_or(|deadline| *deadline <= now) || self.queued_bytes > QUEUED_BYTES_MAX
+        deadline.is_none_or(|deadline| *deadline <= now) || self.is_full()
     }
 
     /// Records the delivery of a marker. If its frame is the room's oldest, returns that with the members to skip.
@@ -348,16 +348,20 @@ impl Sequencer {
         let Queued { frame, deadline, .. } = self.rooms.get(room)?.frames.front()?;
         let is_unmarked = match self.marker_of(frame) {
             Marker::None => frame.id.starts_with(PUBLISH_ID_PREFIX),
-            Marker::Expected(..) => *deadline <= now + 2 * AWAITED_MARGIN,
+            Marker::Expected(..) => *deadline <= now + 2 * AWAITED_MARGIN || self.is_full(),
             Marker::Open(..) | Marker::Delivered(..) => false,
         };
-        deadline.checked_sub(TIMEOUT).filter(|_| is_unmarked && self.queued_bytes <= QUEUED_BYTES_MAX)
+        deadline.checked_sub(TIMEOUT).filter(|_| is_unmarked)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.queued_bytes > QUEUED_BYTES_MAX
     }
 
     fn has_waited(&self, queued: &Queued, link: LinkId, now: Instant) -> bool {
         let is_awaited = self.publishers.get(&link).is_some_and(|publisher| publisher.supply == Supply::Awaited);
         let margin = if is_awaited { AWAITED_MARGIN } else { Duration::ZERO };
-        queued.deadline <= now + margin || self.queued_bytes > QUEUED_BYTES_MAX
+        queued.deadline <= now + margin || self.is_full()
     }
 
     /// Records that clients may have a frame, so that a resent marker must not deliver its message again.

@@ -19,8 +19,8 @@ use crate::{
         },
     },
     worker::{
-        command::{Change, Target},
-        link::{Link, LinkId},
+        command::{Bulk, BulkAction, Change, Target},
+        link::Link,
         room_types::{self, Member, Part, RoomType, Step},
     },
 };
@@ -116,35 +116,36 @@ impl<'a, G: Host> Changes<'a, G> {
     }
 }
 
-/// The connections that a bulk join or leave selects. For its sender's sockets, the sender's tables decide.
-pub(crate) fn select(gateway: &impl Host, target: &Target, sender: LinkId) -> Keys {
-    let (mut keys, connections) = (gateway.selector().select(target, sender), &gateway.workers().connections);
-    let own = connections.unseen().keys().filter(|key| connections.belongs_to(*key, sender));
-    for socket in own.filter_map(|key| gateway.clients().socket_in(key, &target.namespace)) {
-        let at_worker = |name: &str| {
-            let room = room_key(&target.namespace, name);
-            connections.unseen().at_worker(socket.key, &room).unwrap_or_else(|| member(gateway, &socket, &room))
-        };
-        if target.types.selects(&target.rooms, &target.except, &socket.socket, at_worker) {
-            keys.insert(socket.key);
-        } else {
-            keys.swap_remove(&socket.key);
-        }
-    }
-    keys
+/// The connections that a bulk operation changes.
+pub(crate) struct Selection {
+    /// In a join or a leave, the sender's tables decide for its own sockets.
+    pub(crate) selected: Keys,
+    /// The sender's own connections that it selects after reports that the sender has not read. A worker on another
+    /// machine can learn of a report's cause first, so the node applies the operation like that of another sender.
+    pub(crate) crossed: Vec<ConnKey>,
 }
 
-/// The sender's own connections that a bulk operation selects after reports that the sender has not read.
-///
-/// A worker on another machine can learn of a report's cause first, so the operation must not count as the earlier one.
-pub(crate) fn crossed(gateway: &impl Host, target: &Target, sender: &Link) -> Vec<ConnKey> {
+pub(crate) fn select(gateway: &impl Host, Bulk { target, action, .. }: &Bulk, sender: &Link) -> Selection {
+    let (mut selected, mut crossed) = (gateway.selector().select(target, sender.id()), Vec::new());
     let connections = &gateway.workers().connections;
-    let own =
-        connections.unseen().keys().filter(|key| !sender.hello().is_own && connections.belongs_to(*key, sender.id()));
-    let is_selected = |socket: &SocketRef| {
-        let at_node = |name: &str| member(gateway, socket, &room_key(&target.namespace, name));
-        target.types.selects(&target.rooms, &target.except, &socket.socket, at_node)
-    };
-    let sockets = own.filter_map(|key| gateway.clients().socket_in(key, &target.namespace));
-    sockets.filter(is_selected).map(|socket| socket.key).collect()
+    let own = connections.unseen().keys().filter(|key| connections.belongs_to(*key, sender.id()));
+    for socket in own.filter_map(|key| gateway.clients().socket_in(key, &target.namespace)) {
+        let at_node = |name: &str| member(gateway, &socket, &room_key(&target.namespace, name));
+        let at_worker = |name: &str| {
+            let room = room_key(&target.namespace, name);
+            connections.unseen().at_worker(socket.key, &room).unwrap_or_else(|| at_node(name))
+        };
+        if !sender.hello().is_own && target.types.selects(&target.rooms, &target.except, &socket.socket, at_node) {
+            crossed.push(socket.key);
+        }
+        if matches!(action, BulkAction::Disconnect { .. }) {
+            continue;
+        }
+        if target.types.selects(&target.rooms, &target.except, &socket.socket, at_worker) {
+            selected.insert(socket.key);
+        } else {
+            selected.swap_remove(&socket.key);
+        }
+    }
+    Selection { selected, crossed }
 }

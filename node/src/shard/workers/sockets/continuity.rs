@@ -2,34 +2,20 @@
 //!
 //! Invariant: each such close is counted, logged, and reported to the worker with its cause.
 
-use std::{sync::Arc, time::Instant};
+use std::time::Instant;
 
-use mesh::{room::RoomKey, slot::Position};
+use mesh::slot::Position;
 use protocol::engine::session::CloseReason;
 
-use super::{closing, membership::member, tracker::Tracker};
+use super::{closing, tracker::Tracker};
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{CauseClass, WorkerGap},
     runtime::clock,
-    shard::{
-        room::RoomId,
-        socket_ref::SocketRef,
-        workers::{
-            delivery::selection::{Keys, room_key},
-            host::Host,
-        },
-    },
+    shard::{room::RoomId, socket_ref::SocketRef, workers::host::Host},
     trace::Cause,
-    worker::{
-        command::{Bulk, BulkAction},
-        external::Addressees,
-        link::LinkId,
-        losses::RoomRecord,
-        room_types::Part,
-        rooms::unescape,
-    },
+    worker::{external::Addressees, losses::RoomRecord, rooms::unescape},
 };
 
 /// Handles a gap in the stored messages of a room. Those of workers have arrived on their links all the same.
@@ -94,49 +80,6 @@ pub(crate) fn handle_link_gap(gateway: &mut impl Host, worker: &str, rooms: Opti
     }
     // No later recovery of the other sessions may depend on the missing operations.
     Tracker::new(gateway, now).renew_all();
-}
-
-/// Whether a room's next stored message must wait. No stamp precedes one that comes without its worker's marker.
-pub(crate) fn awaits_removals(gateway: &impl Host, room: &RoomKey, now: Instant) -> bool {
-    let context = &gateway.env().context;
-    let since = context.mesh.as_ref().and_then(|_| gateway.workers().order.sequencer().unmarked_since(room, now));
-    since.is_some_and(|since| !context.workers.removal_check().covers(since))
-}
-
-/// Closes the connections that a sender's overdue removals would change, or all if those are unknown.
-///
-/// The first removal that changes a socket finds the rooms that it has now, so each is examined against those.
-pub(crate) fn handle_overdue(
-    gateway: &mut impl Host,
-    sender: Option<LinkId>,
-    removals: Option<&[Arc<Bulk>]>,
-    now: Instant,
-) {
-    let concerned: Keys = match removals {
-        Some(removals) => removals.iter().flat_map(|bulk| changed_by(gateway, sender, bulk)).collect(),
-        None => gateway.workers().connections.keys().collect(),
-    };
-    for key in concerned {
-        // A recovery would restore the rooms from before the removal.
-        gateway.clients().sockets_of(key).iter().for_each(|socket| Tracker::new(gateway, now).void(socket));
-        close(gateway, key, WorkerGap::Link, now);
-    }
-}
-
-fn changed_by(gateway: &impl Host, sender: Option<LinkId>, Bulk { target, action, .. }: &Bulk) -> Keys {
-    let mut keys = gateway.selector().select(target, sender.unwrap_or(LinkId(u64::MAX)));
-    // A worker reports the removal of one of its own sockets as a leave of no rooms.
-    if let BulkAction::Membership(change) = action
-        && !change.rooms().is_empty()
-    {
-        let is_changed = |socket: SocketRef| {
-            target.types.of(Part::Changed, change.rooms()).any(|(name, kind)| {
-                member(gateway, &socket, &room_key(&target.namespace, name)).matches(kind) != change.joins()
-            })
-        };
-        keys.retain(|key| gateway.clients().socket_in(*key, &target.namespace).is_some_and(is_changed));
-    }
-    keys
 }
 
 /// Closes a worker's connection, so that its client recovers or begins a new session.

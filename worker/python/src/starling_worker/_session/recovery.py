@@ -58,7 +58,7 @@ class Recovery:
             self._keep(session, Emitted(session.last, previous, packet))
             self._reports.note_change(socket, lazy=True)
 
-    def change_room(self, socket: Socket, room: str, joins: bool) -> None:
+    def change_room(self, socket: Socket, room: str, joins: bool, is_needless: bool = False) -> None:
         session, connection = socket.recoverable, socket.connection
         if session and (session.parked or session.in_transit or connection.is_ending):
             # A `JOIN` or `LEAVE` that arrives after the socket's end would prevent the recovery.
@@ -66,7 +66,8 @@ class Recovery:
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
         connection.link.send((outgoing.join if joins else outgoing.leave)(connection.conn, socket.namespace, room))
-        if not joins:
+        # The reports of another node can be late, so any leave may be effective there.
+        if not joins and not (is_needless and connection.link.is_to_own_node):
             self._links.share_removal(connection.link, socket.namespace, socket.sid)
         self.count_change(socket)
 

@@ -191,6 +191,7 @@ class Sockets:
         with self.lock:
             self._has_aliases |= not has_one_name(room)
             socket, is_old = self.find_own(sid, namespace), sid in released_sids.get()
+            is_needless = socket is not None and not self.is_member(socket, room)
             # A task that a disconnect handler has started must not change the socket's successor.
             if socket and not (is_old and self._server.manager.is_connected(sid, namespace)):
                 self._server.manager.basic_leave_room(sid, namespace, room)
@@ -200,7 +201,7 @@ class Sockets:
             if socket is None:
                 self._send_for_remote(sid, namespace, lambda to: outgoing.bulk_leave(to, room_name(room)))
             elif socket.admission is not Admission.PENDING:
-                self.recovery.change_room(socket, room_name(room), joins=False)
+                self.recovery.change_room(socket, room_name(room), joins=False, is_needless=is_needless)
 
     @contextlib.contextmanager
     def applying(self, sid: str, namespace: str) -> "Iterator[Future[None] | None]":

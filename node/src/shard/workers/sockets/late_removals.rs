@@ -1,0 +1,109 @@
+//! Closes the connections for which a [removal](crate::worker::causes) may not take effect in its order.
+//!
+//! Invariant: their sessions end too, because a recovery would restore the rooms from before the removal.
+
+use std::{sync::Arc, time::Instant};
+
+use mesh::room::RoomKey;
+
+use super::{continuity, membership::member, tracker::Tracker};
+use crate::{
+    formats::{conn_key::ConnKey, maps::HashSet},
+    metrics::WorkerGap,
+    shard::{
+        socket_ref::SocketRef,
+        workers::{
+            delivery::selection::{Keys, room_key, room_keys},
+            host::Host,
+        },
+    },
+    worker::{
+        causes::Outcome,
+        command::{Bulk, BulkAction, Change},
+        link::LinkId,
+        room_types::Part,
+    },
+};
+
+/// Whether a room's next stored message must wait. No stamp precedes one that comes without its worker's marker.
+///
+/// If the removals before it cannot be known, this closes the room's members instead.
+pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instant) -> bool {
+    let (context, sequencer) = (&gateway.env().context, gateway.workers().order.sequencer());
+    let Some(since) = context.mesh.as_ref().and_then(|_| sequencer.unmarked_since(room, now)) else { return false };
+    match context.workers.removal_check().since(since) {
+        None if !sequencer.is_full() => return true,
+        Some(Outcome::Complete) => {}
+        None | Some(Outcome::Unknown) => {
+            let members = gateway.selector().members(room).collect();
+            close(gateway, members, now);
+        }
+    }
+    false
+}
+
+/// Closes the connections that a sender's overdue removals would change, or all if those are unknown.
+///
+/// The first removal that changes a socket finds the rooms that it has now, so each is examined against those.
+pub(crate) fn handle_overdue(
+    gateway: &mut impl Host,
+    sender: Option<LinkId>,
+    removals: Option<&[Arc<Bulk>]>,
+    now: Instant,
+) {
+    let concerned = match removals {
+        Some(removals) => {
+            let changed = removals.iter().flat_map(|bulk| changed_by(gateway, sender, bulk));
+            changed.chain(unadmitted(gateway, removals)).collect()
+        }
+        None => gateway.workers().connections.keys().collect(),
+    };
+    close(gateway, concerned, now);
+}
+
+/// Closes the connections whose joins wait behind a stored event, if a removal would have undone them or followed from
+/// them. `selected` has the connections that it selects without those joins.
+pub(crate) fn close_joining(gateway: &mut impl Host, sender: LinkId, bulk: &Bulk, selected: &Keys, now: Instant) {
+    let Bulk { target, action, .. } = bulk;
+    if target.local || matches!(action, BulkAction::Membership(Change::Join(_))) {
+        return;
+    }
+    let is_concerned = |(key, joined): &(ConnKey, &[RoomKey])| {
+        let joins_any = |names| room_keys(&target.namespace, names).iter().any(|room| joined.contains(room));
+        joins_any(&target.rooms) || (selected.contains(key) && joins_any(bulk.changed_rooms()))
+    };
+    let concerned = gateway.workers().order.waiting_joins(sender).filter(is_concerned).map(|(key, _)| key).collect();
+    close(gateway, concerned, now);
+}
+
+fn changed_by(gateway: &impl Host, sender: Option<LinkId>, bulk: &Bulk) -> Keys {
+    let Bulk { target, action, .. } = bulk;
+    let mut keys = gateway.selector().select(target, sender.unwrap_or(LinkId(u64::MAX)));
+    if let BulkAction::Membership(change) = action
+        && !bulk.is_notice()
+    {
+        let is_changed = |socket: SocketRef| {
+            target.types.of(Part::Changed, change.rooms()).any(|(name, kind)| {
+                member(gateway, &socket, &room_key(&target.namespace, name)).matches(kind) != change.joins()
+            })
+        };
+        keys.retain(|key| gateway.clients().socket_in(*key, &target.namespace).is_some_and(is_changed));
+    }
+    keys
+}
+
+/// The connections of the sockets that notices name, and whose `ADMIT` is late too.
+fn unadmitted(gateway: &impl Host, removals: &[Arc<Bulk>]) -> Vec<ConnKey> {
+    let ids = HashSet::from_iter(removals.iter().filter(|bulk| bulk.is_notice()).flat_map(|bulk| &bulk.target.rooms));
+    let connections = &gateway.workers().connections;
+    let is_named =
+        |key: &ConnKey| connections.get(*key).is_some_and(|it| it.reserved.iter().any(|it| ids.contains(&it.socket)));
+    if ids.is_empty() { Vec::new() } else { connections.keys().filter(is_named).collect() }
+}
+
+fn close(gateway: &mut impl Host, keys: Keys, now: Instant) {
+    for key in keys {
+        gateway.clients().sockets_of(key).iter().for_each(|socket| Tracker::new(gateway, now).void(socket));
+        continuity::close(gateway, key, WorkerGap::Link, now);
+    }
+}
