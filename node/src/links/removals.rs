@@ -13,7 +13,7 @@
 //! - No operation reaches a socket on which a removal that precedes it is outstanding.
 //! - Settling needs no link of a worker, so links that wait for each other all go on.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -72,11 +72,8 @@ pub(crate) async fn watch(context: &Context) {
 
 /// Repeats the request until a peer replies. None may do so just after this node has been paused or cut off.
 async fn request_latest(context: &Context) -> Stamp {
-    // A peer that is declared dead meanwhile may still have had a removal.
-    let mut peers = BTreeSet::new();
     loop {
-        peers.extend(context.live_peers());
-        match audit::last_removals(context, &peers).await {
+        match audit::last_removals(context).await {
             Some(removals) => return removals,
             None => sleep(REQUEST_PAUSE).await,
         }

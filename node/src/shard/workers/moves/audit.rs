@@ -1,7 +1,7 @@
 //! The requests by which nodes compare what none of them knows alone: the workers of each key, the addressees of
 //! external events, and the last operations of each worker.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use mesh::{NodeId, RequestError, Responder};
@@ -103,13 +103,13 @@ pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reach
     context.peer_call(KIND, &json(&request), TAIL_TIMEOUT).query(node).await.ok()?
 }
 
-/// Requests the last removal of each sender from these peers. Returns `None` if there are some, and none has replied.
-pub(crate) async fn last_removals(context: &Context, peers: &BTreeSet<NodeId>) -> Option<Stamp> {
+/// Requests the last removal of each sender from all peers. Returns `None` if none has replied.
+pub(crate) async fn last_removals(context: &Context) -> Option<Stamp> {
     let call = context.peer_call(KIND, &json(&Request::LastRemovals), TIMEOUT / 2);
-    let replies = join_all(peers.iter().map(|node| call.query::<Stamp>(*node))).await;
+    let replies = join_all(context.live_peers().into_iter().map(|node| call.query::<Stamp>(node))).await;
     // A node of 0.7.0 refuses the request.
     let has_replied = |reply: &Result<_, _>| matches!(reply, Ok(_) | Err(RequestError::Refused));
-    (replies.is_empty() || replies.iter().any(has_replied)).then(|| replies.into_iter().flatten().flatten().collect())
+    replies.iter().any(has_replied).then(|| replies.into_iter().flatten().flatten().collect())
 }
 
 /// Requests a sender's removals after a position. The reply is `None` if the peer does not know that sender.
