@@ -77,7 +77,7 @@ mod terms;
 mod tests;
 mod tick;
 
-pub use api::{Answer, Change, Config, Member, Output, Publish, Roster};
+pub use api::{Answer, Change, Config, Member, Output, Publish, Roster, WriteStage};
 use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
 use context::{Context, Due};

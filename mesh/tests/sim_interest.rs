@@ -126,7 +126,7 @@ impl World {
         while let Some(output) = self.at(node).poll_output() {
             if let Output::Scan { scan, .. } = output {
                 self.at(node).handle_scanned(scan, Some(Scanned::default()), now, now_ms);
-            } else if let Output::Confirm { slot, id } = output {
+            } else if let Output::Confirm { slot, id, .. } = output {
                 self.at(node).handle_confirmed(slot, id, true);
             } else if let Output::Fetch { read, from, request } = output {
                 self.requests.push((node, read));

@@ -82,7 +82,7 @@ pub(crate) enum Request {
 /// The writer thread's next action.
 pub(crate) enum Work {
     Write(Vec<Write>),
-    /// Writes are waiting for the commit interval.
+    /// Writes, or their sync, are waiting for the commit interval.
     Later,
     Idle,
 }
@@ -98,11 +98,15 @@ struct State {
     unwritten_bytes: usize,
     /// Writes below this number do not wait for the commit interval.
     urgent: u64,
+    /// The syncer has been woken for the writes below this number.
+    sync_requested: u64,
     /// [`Degradation::Failed`] ends when the writes below this number are durable.
     recovered_at: Option<u64>,
     session: u64,
     /// Pending confirmations, each with the number of writes that were accepted before it.
     confirmations: VecDeque<(u64, Confirmation)>,
+    /// Those that wait only for the write. They hasten no sync.
+    write_confirmations: VecDeque<(u64, Confirmation)>,
     requests: VecDeque<(u64, Request)>,
     /// For the request being served, the number of writes that were accepted before it.
     reading: Option<u64>,
@@ -173,6 +177,18 @@ impl Queue {
         self.signals.writer.notify();
     }
 
+    pub(crate) fn confirm_written(&self, reply: Confirmation) {
+        let mut state = lock(&self.state);
+        let (is_usable, accepted) = (state.stop.is_none() && state.reason().is_none(), state.accepted());
+        if !is_usable || state.written == accepted {
+            drop(state);
+            return reply(is_usable);
+        }
+        state.write_confirmations.push_back((accepted, reply));
+        drop(state);
+        self.signals.writer.notify();
+    }
+
     pub(crate) fn push_request(&self, request: Request) -> Result<(), ReadError> {
         let mut state = lock(&self.state);
         if state.stop.is_some() {
@@ -225,8 +241,8 @@ impl Queue {
         if is_due || state.unwritten_bytes >= BATCH_BYTES || state.stop.is_some() {
             state.urgent = state.accepted();
         }
-        if state.written >= state.urgent {
-            return Ok(if state.written < state.accepted() { Work::Later } else { Work::Idle });
+        if state.written >= state.urgent && state.write_confirmations.is_empty() {
+            return Ok(if state.urgent < state.accepted() { Work::Later } else { Work::Idle });
         }
         let oldest_read = state.reading.or(state.requests.front().map(|(accepted, _)| *accepted));
         let (mut batch, mut sum): (Vec<Write>, u64) = (Vec::new(), 0);
@@ -248,6 +264,25 @@ impl Queue {
         let first = to_usize(state.written - state.durable);
         state.unwritten_bytes -= state.writes.range(first..first + count).map(|(_, cost)| cost).sum::<usize>();
         state.written += count as u64;
+    }
+
+    /// Completes the confirmations of the writes that are in the files.
+    pub(crate) fn complete_written(&self) {
+        let mut state = lock(&self.state);
+        let count = state.write_confirmations.partition_point(|(accepted, _)| *accepted <= state.written);
+        let confirmed: Vec<_> = state.write_confirmations.drain(..count).collect();
+        drop(state);
+        confirmed.into_iter().for_each(|(_, reply)| reply(true));
+    }
+
+    /// Whether the files have urgent writes for which the syncer has not been woken. The caller must then wake it.
+    pub(crate) fn take_sync_request(&self, session: u64) -> Result<bool, Fault> {
+        let mut state = self.lock_for(session)?;
+        let is_due = state.sync_requested < state.urgent.min(state.written);
+        if is_due {
+            state.sync_requested = state.written;
+        }
+        Ok(is_due)
     }
 
     /// The number of writes written so far; `None` if all of them are durable.
@@ -294,7 +329,7 @@ impl Queue {
     pub(crate) fn end_session(&self) -> u64 {
         let mut state = lock(&self.state);
         state.session += 1;
-        (state.written, state.recovered_at) = (state.durable, None);
+        (state.written, state.sync_requested, state.recovered_at) = (state.durable, state.durable, None);
         state.unwritten_bytes = state.writes.iter().map(|(_, cost)| cost).sum();
         self.signals.notify_all();
         state.durable_frame
@@ -342,7 +377,11 @@ impl Queue {
         let mut state = lock(&self.state);
         let before = std::mem::replace(&mut state.degradations[cause as usize], reason.map(|it| it.to_string().into()));
         self.degraded.store(state.reason().is_some(), Ordering::Release);
-        let failed = if reason.is_some() { std::mem::take(&mut state.confirmations) } else { VecDeque::new() };
+        let mut failed = VecDeque::new();
+        if reason.is_some() {
+            failed.append(&mut state.confirmations);
+            failed.append(&mut state.write_confirmations);
+        }
         drop(state);
         failed.into_iter().for_each(|(_, reply)| reply(false));
         before.is_some() != reason.is_some()

@@ -282,6 +282,12 @@ impl Store {
         self.0.queue.confirm(Box::new(reply));
     }
 
+    /// Like [`Store::confirm`], but replies once the kernel has the writes. They then survive a kill of the process, but
+    /// not yet a power cut.
+    pub fn confirm_written(&self, reply: impl FnOnce(bool) + Send + 'static) {
+        self.0.queue.confirm_written(Box::new(reply));
+    }
+
     /// Replaces the retention of rooms.
     pub fn set_retention(&self, retention: Arc<dyn Retention>) {
         self.0.queue.set_retention(Some(retention));

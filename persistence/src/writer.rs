@@ -4,6 +4,7 @@
 //! Invariants:
 //! - The writer never waits for a sync unless the store is completely full. What it has passed to the kernel survives a
 //!   killed process, so a kill loses one commit interval however slow the syncs are.
+//! - A write that a caller awaits is passed to the kernel at once, but synced only with its commit interval.
 //! - A batch is written only when it fits into `max_bytes`. Until then the writer waits for the reclaimer.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
@@ -29,15 +30,19 @@ pub(crate) fn write(session: &Session, commit_interval: Duration) -> Result<(), 
         let (seen, now) = (queue.signals.writer.count(), clock::now());
         let remaining = commit_interval.saturating_sub(now.saturating_duration_since(last_due));
         let bytes = disk.budget().segment_bytes(disk.index()?.segments().totals().bytes).min(BATCH_BYTES as u64);
-        match queue.next_work(session.id(), remaining.is_zero(), bytes)? {
-            Work::Write(batch) => {
-                if remaining.is_zero() {
-                    last_due = now;
-                }
-                write_batch(session, batch)?;
+        let pause = match queue.next_work(session.id(), remaining.is_zero(), bytes)? {
+            Work::Write(batch) => write_batch(session, batch).map(|()| None)?,
+            Work::Later => Some(remaining.min(IDLE)),
+            Work::Idle => Some(IDLE),
+        };
+        if queue.take_sync_request(session.id())? {
+            queue.signals.syncer.notify();
+            if remaining.is_zero() {
+                last_due = now;
             }
-            Work::Later => queue.signals.writer.wait(seen, remaining.min(IDLE)),
-            Work::Idle => queue.signals.writer.wait(seen, IDLE),
+        }
+        if let Some(pause) = pause {
+            queue.signals.writer.wait(seen, pause);
         }
     }
 }
@@ -70,7 +75,7 @@ fn write_batch(session: &Session, mut batch: Vec<Write>) -> Result<(), Fault> {
         queue.counters.live_bytes.store(index.segments().totals().live_bytes, Relaxed);
         queue.mark_written(session.id(), count);
     })?;
-    queue.signals.syncer.notify();
+    queue.complete_written();
     if disk.space()?.shortfall(Demand::default()) > 0 || disk.is_checkpoint_due() {
         queue.signals.reclaimer.notify();
     }

@@ -209,7 +209,7 @@ async function atStart({ node, dir, sent }, { hurt, reads }) {
   const socket = await connectSoon(node);
   assert.notEqual((await readiness(node)).store_open, "ok");
   const answers = await publishMeanwhile(socket, sent, HURT_MS);
-  assert.ok(answers.storage_full > 0 && !answers.ok, `acked what cannot be kept: ${JSON.stringify(answers)}`);
+  assert.ok(answers.storage_full > 0 && !answers.ok && !answers.timeout, `acked what cannot be kept: ${JSON.stringify(answers)}`);
   if (reads) await complete(socket, sent);
   const listener = await connect(node.url);
   const live = new Promise((heard) => listener.once("live", heard));
@@ -235,7 +235,10 @@ async function secondProcess({ node, sent }) {
   return "refused with a sentence, the first goes on";
 }
 
-/** Publishes for a while; answers how often each answer came. What is acked counts as sent. */
+/**
+ * Publishes for a while; answers how often each answer came. What is acked counts as sent. So does the message whose
+ * write fails: it gets `timeout` and no position, and must be written when the disk returns.
+ */
 async function publishMeanwhile(socket, sent, ms) {
   const answers = {};
   const end = performance.now() + ms;
@@ -245,11 +248,11 @@ async function publishMeanwhile(socket, sent, ms) {
       const answer = await ask(socket, "room:publish", { room, event: "m", args: message(room, n) });
       const word = answer.ok ? "ok" : answer.code;
       answers[word] = (answers[word] ?? 0) + 1;
-      if (answer.ok) list.push({ n, offset: answer.offset, epoch: answer.epoch });
+      if (answer.ok || word === "timeout") list.push({ n, offset: answer.offset, epoch: answer.epoch });
     }
     await pause(10);
   }
-  const strange = Object.keys(answers).filter((word) => !["ok", "storage_full"].includes(word));
+  const strange = Object.keys(answers).filter((word) => !["ok", "storage_full", "timeout"].includes(word));
   assert.deepEqual(strange, [], "answers that a disk does not explain");
   return answers;
 }
@@ -274,6 +277,7 @@ async function judge(socket, sent) {
   let kept = 0;
   for (const [room, list] of sent) {
     const items = await readable(socket, room);
+    for (const one of list) one.offset ??= items.find(({ n }) => n === one.n)?.offset;
     const byOffset = new Map(list.map((one) => [one.offset, one.n]));
     for (const { offset, n } of items) assert.equal(byOffset.get(offset), n, `${room} has ${n} at ${offset}`);
     const first = list[0];

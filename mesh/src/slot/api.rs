@@ -212,12 +212,23 @@ pub enum Output {
         /// A few opaque bytes.
         marker: Bytes,
     },
-    /// Call [`Slots::handle_confirmed`](super::Slots::handle_confirmed) when all earlier writes are durable, or have
-    /// failed.
+    /// Call [`Slots::handle_confirmed`](super::Slots::handle_confirmed) when all earlier writes have reached `stage`,
+    /// or have failed.
     Confirm {
         /// The slot that waits for the confirmation.
         slot: u16,
         /// Identifies this request.
         id: u64,
+        /// How far the writes must have come.
+        stage: WriteStage,
     },
+}
+
+/// How far a write has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteStage {
+    /// The kernel has it, so it survives a kill of the process.
+    Written,
+    /// It also survives a power cut.
+    Durable,
 }

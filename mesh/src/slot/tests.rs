@@ -367,7 +367,7 @@ impl World {
                     self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), self.now_ms);
                 }
                 // Every write is durable at once, and no node restarts from its markers.
-                Output::Confirm { slot, id } => at.slots.handle_confirmed(slot, id, true),
+                Output::Confirm { slot, id, .. } => at.slots.handle_confirmed(slot, id, true),
                 Output::Mark { .. } => {}
                 output @ (Output::Deliver { .. }
                 | Output::Gap { .. }

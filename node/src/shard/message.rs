@@ -153,7 +153,7 @@ pub(crate) enum StoreMessage {
     Read { read: u64, found: Option<Found> },
     /// One page of the scan of a slot.
     Scanned { scan: u64, scanned: Option<Scanned> },
-    /// Whether the slot's writes are durable, in reply to `Output::Confirm`.
+    /// Whether the slot's writes have reached the requested stage, in reply to `Output::Confirm`.
     Confirmed { slot: u16, id: u64, durable: bool },
 }
 

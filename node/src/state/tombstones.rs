@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    config::StoreKind,
     policy::recovery,
     state::{
         epoch_marks::{EpochMarks, Mark},
@@ -168,6 +169,10 @@ impl Retention for RoomRetention {
         // A single node that lost the last record of its users in a crash would not correct its last event.
         room.holds_users()
             || self.live.load().sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.live.load().config.store.kind == StoreKind::Sled
     }
 
     fn is_store_only(&self, room: &RoomKey) -> bool {

@@ -99,6 +99,28 @@ fn confirmations_do_not_wait_for_the_interval_and_share_syncs() {
 }
 
 #[test]
+fn a_confirmed_write_survives_a_kill_and_hastens_no_sync() {
+    let rig = Rig::with(|it| it.commit_interval = NEVER);
+    let store = rig.open().store;
+    let written = |n| {
+        let (reply, confirmed) = mpsc::channel();
+        store.append(vec![record(n)]).unwrap();
+        store.confirm_written(move |is_written| reply.send(is_written).unwrap());
+        confirmed
+    };
+    assert!((1..=50).all(|n| written(n).recv_timeout(TIMEOUT).unwrap()));
+    assert_eq!((offsets(&rig.killed().open().store).len(), store.stats().appended_records), (50, 0));
+    assert!(confirm(&store), "a later confirmation syncs what is already written");
+
+    let stuck = rig.block("write");
+    let waiting = written(51);
+    until(|| rig.is_blocked());
+    assert!(waiting.try_recv().is_err());
+    drop(stuck);
+    assert!(waiting.recv_timeout(TIMEOUT).unwrap());
+}
+
+#[test]
 fn reads_see_queued_writes_without_a_sync_and_not_a_later_forget() {
     let rig = Rig::with(|it| it.commit_interval = NEVER);
     let store = rig.open().store;

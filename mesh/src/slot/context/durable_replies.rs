@@ -1,7 +1,8 @@
-//! Holds back the acknowledgements of publishes until this node's store has made their frames durable.
+//! Holds back the acknowledgements of publishes until this node's store has written or synced their frames.
 //!
 //! Invariants:
-//! - A shard has one confirmation pending for all its slots. The replies that arrive meanwhile share the next one.
+//! - A shard has one confirmation of each stage pending for all its slots. The replies that arrive meanwhile share the
+//!   next one.
 //! - A confirmation holds one reply per publish, however often that is resent, so the publishers' queues bound it.
 
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use super::outputs::Outputs;
 use crate::{
     NodeId,
     slot::{
-        api::Output,
+        api::{Output, WriteStage},
         log::{Position, Waiter},
     },
 };
@@ -29,6 +30,13 @@ type Replies = BTreeMap<(u16, Option<NodeId>, u8, u64), HeldReply>;
 /// The waiting replies of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct DurableReplies {
+    written: Waiting,
+    durable: Waiting,
+}
+
+/// The replies that wait for one stage.
+#[derive(Debug, Default)]
+struct Waiting {
     /// The id of the pending [`Output::Confirm`], and the replies that it covers.
     pending: Option<(u64, Replies)>,
     /// The replies that need the next confirmation.
@@ -36,27 +44,38 @@ pub(crate) struct DurableReplies {
 }
 
 impl DurableReplies {
-    /// Holds a reply until the store confirms all writes that were issued so far.
-    pub(crate) fn hold(&mut self, reply: HeldReply, outputs: &mut Outputs) {
+    /// Holds a reply until the store confirms that all writes so far have reached `stage`.
+    pub(crate) fn hold(&mut self, reply: HeldReply, stage: WriteStage, outputs: &mut Outputs) {
         let key = match reply.to {
             Waiter::Local(request, _) => (reply.slot, None, request.shard, request.token),
             Waiter::Remote { node, shard, oseq } => (reply.slot, Some(node), shard, oseq),
         };
-        self.later.insert(key, reply);
-        self.request(outputs);
+        let waiting = match stage {
+            WriteStage::Written => &mut self.written,
+            WriteStage::Durable => &mut self.durable,
+        };
+        waiting.later.insert(key, reply);
+        waiting.request(stage, outputs);
     }
 
     /// Returns the replies that waited for the [`Output::Confirm`] with this id.
     pub(crate) fn take(&mut self, id: u64, outputs: &mut Outputs) -> impl Iterator<Item = HeldReply> + use<> {
+        let written = self.written.take(id, WriteStage::Written, outputs);
+        written.into_values().chain(self.durable.take(id, WriteStage::Durable, outputs).into_values())
+    }
+}
+
+impl Waiting {
+    fn take(&mut self, id: u64, stage: WriteStage, outputs: &mut Outputs) -> Replies {
         let (_, covered) = self.pending.take_if(|(pending, _)| *pending == id).unwrap_or_default();
-        self.request(outputs);
-        covered.into_values()
+        self.request(stage, outputs);
+        covered
     }
 
-    fn request(&mut self, outputs: &mut Outputs) {
+    fn request(&mut self, stage: WriteStage, outputs: &mut Outputs) {
         if let (None, Some(first)) = (&self.pending, self.later.values().next()) {
             let id = outputs.next_id();
-            outputs.push_back(Output::Confirm { slot: first.slot, id });
+            outputs.push_back(Output::Confirm { slot: first.slot, id, stage });
             self.pending = Some((id, std::mem::take(&mut self.later)));
         }
     }
@@ -71,7 +90,11 @@ mod tests {
         let (mut replies, mut outputs) = (DurableReplies::default(), Outputs::default());
         for slot in [1, 2, 3, 3] {
             let to = Waiter::Remote { node: NodeId(1), shard: 0, oseq: 7 };
-            replies.hold(HeldReply { slot, to, position: Position { lineage: 1, n: 1 } }, &mut outputs);
+            replies.hold(
+                HeldReply { slot, to, position: Position { lineage: 1, n: 1 } },
+                WriteStage::Durable,
+                &mut outputs,
+            );
         }
         for expected in [&[1][..], &[2, 3]] {
             let (Some(Output::Confirm { id, .. }), None) = (outputs.pop(), outputs.pop()) else {

@@ -9,7 +9,7 @@ use super::{
     history::Want,
     retention::{Retention, RetentionLimits},
 };
-use crate::room::RoomKey;
+use crate::{room::RoomKey, slot::api::WriteStage};
 
 /// The time that a payload gets to reach the owner and the replica: a second per MiB.
 fn transfer_time(payload_bytes: usize) -> Duration {
@@ -83,6 +83,15 @@ impl Limits {
     /// Whether the acknowledgement of a publish to `room` waits for the disk.
     pub(crate) fn syncs(&self, room: &RoomKey) -> bool {
         self.retention.as_ref().is_some_and(|retention| retention.syncs(room) && retention.keep(room).size > 0)
+    }
+
+    /// The stage of its write for which the acknowledgement of a publish waits. `is_alone` means without a replica.
+    pub(crate) fn awaited_stage(&self, room: &RoomKey, is_alone: bool) -> Option<WriteStage> {
+        if self.syncs(room) {
+            return Some(WriteStage::Durable);
+        }
+        let is_only_copy = is_alone && self.retention.as_ref().is_some_and(|retention| retention.is_on_disk());
+        (is_only_copy && self.retention_of(room).size > 0).then_some(WriteStage::Written)
     }
 
     /// See [`Retention::is_store_only`].

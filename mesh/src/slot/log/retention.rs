@@ -38,6 +38,12 @@ pub trait Retention: Debug + Send + Sync {
         false
     }
 
+    /// Whether the store outlasts the process. An owner without a replica then acknowledges a retained frame only once
+    /// its store has written it.
+    fn is_on_disk(&self) -> bool {
+        false
+    }
+
     /// Whether `room` has no members, and its readers ignore gaps. Its frames are then read from the store only, and no
     /// copy of the slot keeps anything of the room once they have expired.
     fn is_store_only(&self, _room: &RoomKey) -> bool {

@@ -6,7 +6,8 @@
 //! 4. The owner commits the frame: it passes it to the subscribed nodes, the store and its own shards, and then replies
 //!    to the publisher.
 //!
-//! An owner without a replica skips step 3. In a room that syncs, the reply also waits for the owner's disk.
+//! An owner without a replica skips step 3, and replies once its store has written the frame. In a room that syncs, the
+//! reply waits until the owner's disk has synced it.
 //!
 //! Invariants:
 //! - A publish gets exactly one reply: its position or a refusal.
@@ -21,7 +22,7 @@ use crate::{
     NodeId,
     slot::{
         Slots,
-        api::{Answer, Publish},
+        api::{Answer, Publish, WriteStage},
         context::{Context, Due, HeldReply},
         editing::notify_subscribers,
         log::{MERGED, Position, PublishContext, PublishOutcome, RequestId, SlotLog, Waiter},
@@ -100,8 +101,10 @@ impl Slots {
             return subscriber.forward(frame, request_id, deadline, self.terms.epoch_of(number), now, &mut self.cx);
         }
         let waiter = Waiter::Local(request_id, deadline);
-        let syncs = self.cx.config.limits.syncs(&frame.room);
-        if syncs && let Some(queue) = self.stored_ids.queue(number, now_ms, &mut self.cx) {
+        let stage = self.cx.config.limits.awaited_stage(&frame.room, self.terms.is_alone(number));
+        if stage == Some(WriteStage::Durable)
+            && let Some(queue) = self.stored_ids.queue(number, now_ms, &mut self.cx)
+        {
             if let Err((request_id, refusal)) = queue.push(frame, request_id, deadline) {
                 self.cx.outputs.send_reply(request_id, refusal);
             }
@@ -113,7 +116,7 @@ impl Slots {
             Some(outcome) => self.apply_outcome(number, outcome, waiter, now_ms),
         };
         if let Some(result) = result {
-            reply(number, waiter, result, syncs, &mut self.cx);
+            reply(number, waiter, result, stage, &mut self.cx);
         }
     }
 
@@ -132,7 +135,7 @@ impl Slots {
             // merge. If not, its origin still has it.
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());
         }
-        let syncs = self.cx.config.limits.syncs(&frame.room);
+        let stage = self.cx.config.limits.awaited_stage(&frame.room, self.terms.is_alone(number));
         let is_new_to_members = origin.shard == MERGED && !frame.is_history_only();
         let Some(outcome) = self.append(frame, false, now, now_ms) else {
             return self.terms.send_not_owner(from, number, &mut self.cx);
@@ -151,7 +154,7 @@ impl Slots {
             u64::from(matches!(outcome, PublishOutcome::Committed(..) | PublishOutcome::Appended(_)));
         let waiter = Waiter::Remote { node: from, shard: origin.shard, oseq: origin.oseq };
         if let Some(result) = self.apply_outcome(number, outcome, waiter, now_ms) {
-            reply(number, waiter, result, syncs, &mut self.cx);
+            reply(number, waiter, result, stage, &mut self.cx);
         }
     }
 
@@ -331,7 +334,13 @@ impl Owner<'_> {
             fan_out(log, &entry.frame, bytes, cx);
             let position = Position { lineage: entry.frame.lineage, n: entry.frame.n };
             for waiter in entry.waiting {
-                reply(number, waiter, Ok(position), cx.config.limits.syncs(&entry.frame.room), cx);
+                reply(
+                    number,
+                    waiter,
+                    Ok(position),
+                    cx.config.limits.awaited_stage(&entry.frame.room, state.is_alone()),
+                    cx,
+                );
             }
         }
         if log.committed != before {
@@ -364,15 +373,14 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     }
 }
 
-/// Sends a publisher the result of its publish. An acknowledgement waits until the frame is durable if its room
-/// `syncs`, or if it is a merged frame, whose sender then deletes its own durable copy.
-fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, syncs: bool, cx: &mut Context) {
+/// Sends a publisher the result of its publish. An acknowledgement waits until the frame's write has reached
+/// `stage`. A merged frame must be durable, because its sender then deletes its own durable copy.
+fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, stage: Option<WriteStage>, cx: &mut Context) {
     let is_merged = matches!(to, Waiter::Remote { node, shard: MERGED, .. } if node != cx.config.node);
-    match result {
-        Ok(position) if syncs || is_merged => {
-            cx.durable_replies.hold(HeldReply { slot, to, position }, &mut cx.outputs);
-        }
-        Ok(_) | Err(_) => send_reply(slot, to, result, cx),
+    let stage = if is_merged { Some(WriteStage::Durable) } else { stage };
+    match result.ok().zip(stage) {
+        Some((position, stage)) => cx.durable_replies.hold(HeldReply { slot, to, position }, stage, &mut cx.outputs),
+        None => send_reply(slot, to, result, cx),
     }
 }
 

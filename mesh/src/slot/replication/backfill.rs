@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     slot::{
-        api::Output,
+        api::{Output, WriteStage},
         context::{Context, Due},
         log::{Scanned, SlotLog},
         terms::{BackfillStep, Durability, ReplicaState, Role, Source, TermState, Terms},
@@ -126,7 +126,7 @@ impl Backfill {
         } else if copy.step == BackfillStep::Done && copy.durability == Durability::Unknown {
             let id = cx.outputs.next_id();
             copy.durability = Durability::Requested(id);
-            cx.outputs.push_back(Output::Confirm { slot: number, id });
+            cx.outputs.push_back(Output::Confirm { slot: number, id, stage: WriteStage::Durable });
         }
     }
 

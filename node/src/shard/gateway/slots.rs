@@ -319,7 +319,7 @@ impl SlotDriver {
             }
             Output::Forget { slot } => self.store.forget_slot(slot, tally),
             Output::Mark { slot, marker } => self.store.put_marker(slot, marker, tally),
-            Output::Confirm { slot, id } => self.store.confirm(slot, id, tally),
+            Output::Confirm { slot, id, stage } => self.store.confirm(slot, id, stage, tally),
             Output::Fetch { read, from, request } => outgoing.spawn(Task::Fetch { read, from, request }),
             Output::Respond { request, body } => {
                 if let Some(responder) = usize::try_from(request).ok().and_then(|id| self.peer_requests.try_remove(id))

@@ -382,7 +382,7 @@ impl Simulation {
                 self.nodes[at].store.write(Write::Forget(slot), now);
             }
             Output::Mark { slot, marker } => self.nodes[at].store.write(Write::Marker(slot, marker), now),
-            Output::Confirm { slot, id } => {
+            Output::Confirm { slot, id, .. } => {
                 let writes = self.nodes[at].store.accepted();
                 self.schedule(TICK, Event::Confirm { at, generation, slot, id, writes });
             }

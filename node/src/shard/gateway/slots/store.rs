@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh::{
-    slot::Slots,
+    slot::{Slots, WriteStage},
     wire::message::{Frame, Refusal},
 };
 use persistence::{Query, Record, Status};
@@ -164,10 +164,10 @@ impl StoreClient {
         }
     }
 
-    /// Requests a confirmation from the store once all writes so far are durable.
-    pub(super) fn confirm(&mut self, slot: u16, id: u64, tally: &mut Tally) {
+    /// Requests a confirmation from the store once all writes so far have reached `stage`.
+    pub(super) fn confirm(&mut self, slot: u16, id: u64, stage: WriteStage, tally: &mut Tally) {
         self.flush(tally);
-        self.reads.request(id, slot).confirm();
+        self.reads.request(id, slot).confirm(stage);
     }
 }
 

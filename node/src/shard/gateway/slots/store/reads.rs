@@ -11,7 +11,7 @@ use std::sync::{
 
 use mesh::{
     SLOTS,
-    slot::{Found, Scanned},
+    slot::{Found, Scanned, WriteStage},
     wire::message::Frame,
 };
 use persistence::{Query, ReadError, Record};
@@ -72,9 +72,13 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn confirm(self) {
+    pub(super) fn confirm(self, stage: WriteStage) {
         let store = self.reads.context.store.clone();
-        store.confirm(move |durable| self.send(StoreMessage::Confirmed { slot: self.slot, id: self.id, durable }));
+        let reply = move |durable| self.send(StoreMessage::Confirmed { slot: self.slot, id: self.id, durable });
+        match stage {
+            WriteStage::Written => store.confirm_written(reply),
+            WriteStage::Durable => store.confirm(reply),
+        }
     }
 
     /// Starts a read. If the store refuses it, no result is sent.
