@@ -9,7 +9,6 @@ import { parseArgs } from "node:util";
 import WebSocket from "ws";
 import { isolate } from "../tests/support/machines.mjs";
 import { check, failedChecks, seconds, sum, waitFor } from "../tests/support/report.mjs";
-import { freshFolder } from "../tests/support/scratch.mjs";
 import { Service } from "../tests/support/service/service.mjs";
 import { cpuMs, descendants } from "../tests/support/usage.mjs";
 import { pause } from "../tests/support/wait.mjs";
@@ -35,7 +34,7 @@ const send = (client, room, event, number) => client.send(`42["send","${room}","
 /** @param {string[]} flags */
 async function start(flags) {
   const command = [process.execPath, fileURLToPath(new URL("replay_application.mjs", import.meta.url))];
-  const service = new Service({ mode: instances > 1 ? "mesh" : "keep", command, flags, env: { XDG_STATE_HOME: freshFolder() } });
+  const service = new Service({ mode: instances > 1 ? "mesh" : "keep", command, flags });
   for (const instance of await service.addMany(instances)) await instance.confirmWorker();
   await service.healthy();
   return service;

@@ -68,7 +68,7 @@ export class Site {
   /** @param {string} starling the program */
   async startStarling(starling) {
     const port = await freePort();
-    writeFileSync(join(this.#folder, "starling.toml"), `log.filter = "error"\n[server]\ntls = ${table(this.#certificate)}\n`);
+    writeFileSync(join(this.#folder, "starling.toml"), `log.filter = "error"\nstore.kind = "memory"\n[server]\ntls = ${table(this.#certificate)}\n`);
     this.#spawn(starling, ["start", "--config", "starling.toml", "--", process.execPath, "server.cjs"], { PORT: String(port) });
     await this.#waitForPages(port);
   }

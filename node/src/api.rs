@@ -170,6 +170,9 @@ async fn ready(Extract(state): Extract<Shared>) -> Response {
     {
         report.checks.push(Check { name: "peers".to_owned(), ok: false, why: Some(why) });
     }
+    if let Some(why) = state.context.withheld.describe().filter(|_| state.health.is(Condition::Listening)) {
+        report.checks.push(Check { name: "history".to_owned(), ok: false, why: Some(why) });
+    }
     probe(report)
 }
 

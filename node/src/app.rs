@@ -2,6 +2,7 @@
 //!
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
+//! `stale_disk` finds out whether the disk may have missed an erasure.
 //! `drain`, `handover`, `last_statuses` and `saved_journal` are the graceful shutdown.
 //! `supervisor` runs the application of `starling start`, and `worker_tasks` lists the tasks of worker mode.
 //!
@@ -20,6 +21,7 @@ mod saved_journal;
 mod shard_thread;
 #[cfg(test)]
 mod simulation;
+mod stale_disk;
 mod start;
 mod supervisor;
 mod worker_tasks;
@@ -70,7 +72,7 @@ use start::{Node, Services, Serving, Started};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 use supervisor::Supervisor;
-pub(crate) use supervisor::{ApplicationExit, place_store};
+pub(crate) use supervisor::{ApplicationExit, application_directory};
 
 /// How often the admin thread sends a heartbeat and checks the store's status.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -150,6 +152,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = heartbeat(&context) => Ok(()),
         () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
+        () = stale_disk::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = automatic::run(Coordinator::new(context.clone(), services.rebalancer.clone())) => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
@@ -180,7 +183,10 @@ async fn serve_until_shutdown(node: Node, probe: Option<api::PeerProbe>) -> anyh
         () = join::wait(&context, &node.listeners, probe.as_ref()) => {}
         () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
-    key::retired::fetch(&context).await;
+    if let Err(refusal) = supervisor::check_command(&context) {
+        return stop_waiting(&context, node).await.and(Err(refusal));
+    }
+    tokio::join!(key::retired::fetch(&context), stale_disk::check(&context));
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
     let serving = start::serve_clients(node)?;
@@ -207,11 +213,15 @@ async fn stop_waiting(context: &Context, node: Node) -> anyhow::Result<()> {
 /// Cleans up when the mesh stopped before any client was served, for example because another process already runs with
 /// this node's identity.
 fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
-    let saved = save_slots(context, node.saved_slots());
-    let closed = saved.and(context.store.close().context("the store was not closed cleanly"));
+    let mut slots = node.saved_slots();
     let ended = node.mesh.map_or(Ok(()), join_mesh);
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
     let is_taken = context.settings().config.is_instance() && ended.as_ref().is_err_and(anyhow::Error::is::<RunError>);
+    if is_taken {
+        // The folder may be a copy. Its saved state then describes the roles of the node that has kept the number.
+        slots.clear();
+    }
+    let closed = save_slots(context, slots).and(context.store.close().context("the store was not closed cleanly"));
     let ended = later.map_or(ended, |later| Err(GenerationBehind(later).into()));
     if is_taken { ended.context(NumberTaken) } else { ended.and(closed) }
 }
@@ -291,6 +301,7 @@ async fn stop(
     if let Some(webhooks) = webhooks {
         webhooks.finish(WEBHOOK_FLUSH_TIMEOUT).await;
     }
+    stale_disk::record(context);
     if let Some(handle) = &context.mesh {
         handle.leave().await;
     }

@@ -121,7 +121,8 @@ enum Command {
     Sockets(sockets::SocketsArgs),
     /// Stop a running node gracefully, as SIGTERM does: disconnect its clients gradually and hand over its slots.
     Drain(DrainArgs),
-    /// Make a node that waits for its peers serve without them. Run it on one node, if the others are lost for good.
+    /// Make a node that waits for its peers serve without them, and show the old events that it withholds. Run it on one
+    /// node, if the others are lost for good.
     Bootstrap(AdminArgs),
     /// Move connections from overloaded nodes to the others, for example after adding nodes.
     Rebalance(RebalanceArgs),

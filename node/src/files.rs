@@ -1,5 +1,5 @@
 //! Key and certificate files: `key_file`, `certificate` and `tls_pair` read them, and `file_watch` detects changes.
-//! `bundle` finds the worker packages.
+//! `bundle` finds the worker packages, and `private_store` is the folder of an application's history.
 
 pub(crate) mod bundle;
 pub(crate) mod certificate;
@@ -7,5 +7,6 @@ pub(crate) mod durable;
 pub(crate) mod file_watch;
 pub(crate) mod git_ignore;
 pub(crate) mod key_file;
+pub(crate) mod private_store;
 pub(crate) mod text;
 pub(crate) mod tls_pair;

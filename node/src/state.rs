@@ -6,7 +6,7 @@
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling start`: `application`.
 //! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`.
-//! - Damaged history: `repair`, `repair_queue`.
+//! - Damaged or stale history: `repair`, `repair_queue`, `withheld`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
 pub(crate) mod absences;
@@ -46,6 +46,7 @@ pub(crate) mod simulated_stream;
 pub(crate) mod threads;
 pub(crate) mod tombstones;
 pub(crate) mod view;
+pub(crate) mod withheld;
 
 #[cfg(not(test))]
 use exits::Exits;

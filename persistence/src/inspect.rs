@@ -6,6 +6,7 @@ use std::{
     fs::{self, File, TryLockError},
     io,
     path::Path,
+    time::SystemTime,
 };
 
 use crate::{
@@ -46,6 +47,19 @@ pub fn store_bytes(dir: &Path) -> io::Result<u64> {
         Ok(())
     })?;
     Ok(bytes)
+}
+
+/// When a file of the store in `dir` was last changed. No record is newer.
+///
+/// # Errors
+/// There is no store, or a file could not be read.
+pub fn last_write(dir: &Path) -> io::Result<SystemTime> {
+    let mut newest = SystemTime::UNIX_EPOCH;
+    walk(&dir.join(STORE_DIR), &mut |file| {
+        newest = newest.max(file.metadata()?.modified()?);
+        Ok(())
+    })?;
+    Ok(newest)
 }
 
 /// Copies the store in `dir` into the empty directory `to`. The copy of a store that is in use may appear damaged. The

@@ -78,7 +78,7 @@ use std::{
 use bytes::Bytes;
 
 pub use error::{AppendError, CloseError, OpenError, ReadError};
-pub use inspect::{copy_store, holds_store, is_in_use, store_bytes};
+pub use inspect::{copy_store, holds_store, is_in_use, last_write, store_bytes};
 pub use queue::{QUEUED_READS_MAX, Status};
 pub use repair::Damage;
 pub use retention::{Retention, Window};

@@ -6,7 +6,8 @@
 //   const server = web.start(["node", "server.js"], { env: { PORT: "3000" } });
 //
 // Everything is inside private network, mount and process namespaces that have no link to the outside. Runs therefore
-// cannot collide, any port is free, and no process outlives the test. The machines share the file system.
+// cannot collide, any port is free, and no process outlives the test. The machines share the file system,
+// but each has its own folder for state.
 // It needs root and `install::machines` of xtask.
 
 import { execFile, spawn } from "node:child_process";
@@ -220,7 +221,7 @@ export class Machine {
    */
   start(command, options = {}) {
     const [program, ...args] = this.command(command);
-    const own = { HOSTNAME: this.name, TMPDIR: this.folder, NODE_TEST_CONTEXT: undefined };
+    const own = { HOSTNAME: this.name, TMPDIR: this.folder, XDG_STATE_HOME: `${this.folder}-state`, NODE_TEST_CONTEXT: undefined };
     const env = { ...process.env, ...own, ...options.env };
     return new Program(spawn(program, args, { stdio: ["ignore", "pipe", "pipe"], ...options, env }));
   }

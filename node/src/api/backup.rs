@@ -44,7 +44,7 @@ pub(crate) struct SlotsAnswer {
     /// The namespace and the name of each room with a damaged message on some node, up to 1,000 for each node.
     #[serde(default)]
     pub(crate) damaged_rooms: Vec<(String, String)>,
-    /// A folder on this node with the events of an earlier start with `--replay`. No call reads or erases those.
+    /// A folder on this node with the events of an earlier start, which this one does not use. No call reads or erases those.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unused_store: Option<String>,
     /// The names that may have retained events, each in a hidden room of its own.
@@ -59,7 +59,7 @@ pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, Api
     let expected_nodes = census.expected().max(census.present.len() + Census::crashed(context));
     let mut damaged = repair::damaged_rooms(context).await;
     damaged.retain(|(namespace, room)| history_limits(node, &RoomKey::new(namespace, room)).is_some());
-    let unused = context.settings().config.launch.as_ref().and_then(|launch| launch.unused_store.clone());
+    let unused = context.settings().config.launch.as_ref().and_then(|launch| launch.store.unused.clone());
     Ok(SlotsAnswer {
         retained: context.workers.retained_names().known(),
         unused_store: unused.filter(|folder| persistence::holds_store(folder)).map(|it| it.display().to_string()),

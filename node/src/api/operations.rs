@@ -24,8 +24,11 @@ pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport,
 /// The response of `POST /api/cluster/bootstrap`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BootstrapReport {
-    /// False if the node had already joined a cluster, so that the request changed nothing.
+    /// False if the node had already joined a cluster.
     pub(crate) was_waiting: bool,
+    /// Whether the node withheld its old events, which it now shows.
+    #[serde(default)]
+    pub(crate) was_withholding: bool,
 }
 
 /// `POST /api/cluster/bootstrap`
@@ -36,7 +39,13 @@ pub(super) async fn bootstrap(caller: Caller, _: Nothing) -> Result<BootstrapRep
         tracing::warn!("bootstrapped by an operator: serving without waiting for the other nodes");
         health.set(Condition::Joined, true);
     }
-    Ok(BootstrapReport { was_waiting })
+    let withheld = &caller.state.context.withheld;
+    withheld.dismiss_doubt();
+    let was_withholding = withheld.lift();
+    if was_withholding {
+        tracing::warn!("bootstrapped by an operator: showing old events that absent instances may have erased");
+    }
+    Ok(BootstrapReport { was_waiting, was_withholding })
 }
 
 /// `GET /api/rebalance`

@@ -122,7 +122,7 @@ calls! {
     GET "/api/trace/follow" "follow" Read trace::follow: "Streams what happens to connections live, as one line of JSON per entry.";
     GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
     POST "/api/cluster/bootstrap" "bootstrap" Admin operations::bootstrap:
-        "Makes a node that waits for its peers serve without them.";
+        "Makes a node that waits for its peers serve without them, and show the old events that it withholds.";
     GET "/api/workers" "workers" Read workers::list:
         "Lists the workers that are linked to each node.";
     GET "/api/events" "events" Read usage::events::events: "Reports counts, bytes and times by event name.";

@@ -35,7 +35,7 @@ use crate::{
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
-/// Replaces both for an instance without a disk.
+/// Replaces both for an instance without a volume.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling start`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ use crate::{
 const POLL: Duration = Duration::from_millis(50);
 /// The final part of `drain.grace`, which is reserved for leaving the cluster and closing the store.
 const RESERVE: Duration = Duration::from_secs(10);
-/// How long after the drain window an instance without a disk waits for slots of which other nodes have a copy.
+/// How long after the drain window an instance without a volume waits for slots of which other nodes have a copy.
 const QUICK_WAIT: Duration = Duration::from_secs(2);
 
 /// Why the wait ended before all slots were handed over.
@@ -46,7 +46,7 @@ impl Unfinished {
         match self {
             Unfinished::Stalled => "the handover made no progress for drain.handover",
             Unfinished::GraceOver => "drain.grace is running out",
-            Unfinished::QuickStop => "an instance without a disk stops quickly, and other nodes have a copy",
+            Unfinished::QuickStop => "an instance without store.dir stops quickly, and other nodes have a copy",
             Unfinished::Abandoned => "an immediate stop was requested",
             Unfinished::SuccessorsFailed => "the nodes that were to take the slots have failed",
         }

@@ -26,7 +26,8 @@ const STEP: Duration = Duration::from_millis(50);
 
 /// Waits until the application has handled the events.
 pub(super) async fn send(context: &Context) {
-    let has_disk = context.settings().config.store.kind == StoreKind::Sled;
+    let has_disk =
+        context.settings().config.store.kind == StoreKind::Sled && !context.settings().config.stops_quickly();
     if has_disk || has_successors(context) || !context.workers.uses_presence() {
         return;
     }

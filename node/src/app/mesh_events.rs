@@ -57,6 +57,7 @@ use crate::{
         repair,
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
+        withheld,
     },
     worker::emitted,
 };
@@ -186,6 +187,7 @@ impl Peers {
                     relays::KIND => Some(relays::reply(&self.context)),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
+                    withheld::KIND => self.context.withheld.reply(update),
                     ID_FORMS_KIND => Some(ID_FORMS_REPLY.to_vec()),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),

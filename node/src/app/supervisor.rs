@@ -17,7 +17,7 @@
 //! | `own_processes` | Finds several processes of its own that have no adapter |
 //! | `objections` | Refuses a start that would give wrong results, unless that interrupts a service |
 //! | `privileges` | Warns if only the node runs as root |
-//! | `storage` | Chooses and reports where its history lies |
+//! | `storage` | Reports where its history lies, and checks that the history is its own |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all runners and of one |
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
@@ -74,11 +74,12 @@ use futures_util::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::storage::check_command;
 use self::{
     control::Control, environment::Environment, execution::Launcher, runner::Runner, signals::Signals,
     stragglers::Stragglers, vitals::Troubles,
 };
-pub(crate) use self::{ending::ApplicationExit, signals::pass_on_hangup, storage::place_store};
+pub(crate) use self::{directory::application_directory, ending::ApplicationExit, signals::pass_on_hangup};
 use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
 
 /// What a supervisor shares with its task.

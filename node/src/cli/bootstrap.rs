@@ -1,4 +1,5 @@
-//! `starling bootstrap`: makes a node that waits for its peers serve without them.
+//! `starling bootstrap`: makes a node that waits for its peers serve without them, and show the old events that it
+//! withholds.
 
 use super::{
     Exit,
@@ -13,6 +14,8 @@ pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
         print_line(serde_json::json!(report));
     } else if report.was_waiting {
         print_line("the node starts serving; nodes that reach it will join");
+    } else if report.was_withholding {
+        print_line("the instances show their old events again");
     } else {
         print_line("the node has already joined a cluster: nothing changed");
     }

@@ -13,7 +13,7 @@ mod export;
 mod import;
 mod input;
 mod newest;
-mod offline;
+pub(super) mod offline;
 mod output;
 mod progress;
 mod restore;

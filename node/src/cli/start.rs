@@ -2,6 +2,8 @@
 //!
 //! Invariant: its defaults change nothing about the application that the operator has not requested.
 
+mod store;
+
 use std::{
     ffi::OsString,
     io,
@@ -12,10 +14,7 @@ use std::{
 use clap::Args;
 
 use super::{ServeArgs, sources};
-use crate::{
-    app::place_store,
-    config::{AdapterMode, Code, Flag, Launch, NodeConfig, Problem, Raw, commands},
-};
+use crate::config::{AdapterMode, Code, Flag, Launch, NodeConfig, Problem, Raw, commands};
 
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
@@ -78,7 +77,10 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
         Launch { program, arguments, processes, recover, resume, adapter, local_servers, port, ..Launch::default() };
     let [client, admin] = free_addresses()?;
     let loaded = commands::load_start(launch, [&client, &admin], &mut sources, overrides).and_then(|config| {
-        place_store(&config).map_or(Ok(config), |launch| NodeConfig::load_for(Some(launch), &sources, overrides))
+        let mut launch = config.launch.clone().unwrap_or_default();
+        store::place(&config, &mut launch).map_err(|problem| vec![problem])?;
+        launch.keep_stored_number(&NodeConfig::load_for(Some(launch.clone()), &sources, overrides)?);
+        NodeConfig::load_for(Some(launch), &sources, overrides)
     });
     sources::warn_if_unread(&serve, loaded)
 }

@@ -50,12 +50,15 @@ pub(super) struct Readiness {
     application: Option<String>,
     /// Why the bridge has no connection to Redis.
     bridge: Option<String>,
+    /// Why old events are withheld.
+    history: Option<String>,
 }
 
 impl Readiness {
     /// A ready node that misses no peer.
     #[cfg(test)]
-    pub(super) const READY: Readiness = Readiness { ready: true, peers: None, application: None, bridge: None };
+    pub(super) const READY: Readiness =
+        Readiness { ready: true, peers: None, application: None, bridge: None, history: None };
 }
 
 /// Fetches the node's readiness and its view of the cluster.
@@ -66,7 +69,13 @@ pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterReport), Admi
     let why = |name: &str| Some(checks.clone().find(|check| check["name"] == name)?["why"].as_str()?.to_owned());
     let (peers, application) = (why("joined").or_else(|| why("peers")), why("application"));
     Ok((
-        Readiness { ready: response.status.is_success(), peers, application, bridge: why("bridge") },
+        Readiness {
+            ready: response.status.is_success(),
+            peers,
+            application,
+            bridge: why("bridge"),
+            history: why("history"),
+        },
         admin_client::get(node, "/api/cluster")?,
     ))
 }
@@ -77,7 +86,7 @@ pub(super) fn problems(readiness: &Readiness, report: &ClusterReport) -> Vec<Str
     if !readiness.ready {
         problems.push("the asked node is not ready".to_owned());
     }
-    problems.extend(readiness.peers.iter().chain(&readiness.application).cloned());
+    problems.extend(readiness.peers.iter().chain(&readiness.application).chain(&readiness.history).cloned());
     problems.extend(readiness.bridge.iter().map(|why| format!("the bridge has no connection to Redis: {why}")));
     for member in report.members.iter().filter(|member| !member.is_healthy()) {
         problems.push(format!("{} is {}", member.node, member.state.as_str()));

@@ -64,6 +64,11 @@ impl ClusterSecret {
         Ok(ClusterKeys { current: key(&self.used)?, previous: self.accepted.as_ref().map(key).transpose()? })
     }
 
+    /// Identifies each secret without revealing it.
+    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = String> {
+        std::iter::once(&self.used).chain(&self.accepted).map(|secret| derive(secret, "folder"))
+    }
+
     /// The API keys with this role: the one in use, and the other accepted one or else the same again.
     pub(crate) fn keys(&self, role: Role) -> [HeldKey; 2] {
         let secrets = [&self.used, self.accepted.as_ref().unwrap_or(&self.used)];

@@ -1,7 +1,7 @@
 //! The defaults that `starling start` gives to configuration keys.
 //!
 //! Invariants:
-//! - Without a configuration file, the node writes no file unless it has a data directory or a replay.
+//! - Without a configuration file, the node writes no file unless it has a data directory or history.
 //! - The admin port needs a key, unless `admin.open` is set and the port is on loopback without one.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};

@@ -1,6 +1,7 @@
 //! A cluster of identical instances: `STARLING_CLUSTER`, the ports that follow from it, and a node's drawn number.
 //!
-//! Invariant: a configured `cluster.ordinal` is never replaced, and nor is the number of a data directory with data.
+//! Invariant: a configured `cluster.ordinal` is never replaced. A drawn number is replaced only if a running node has it,
+//! as after a data directory was copied.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -22,8 +23,6 @@ pub(crate) struct Instance {
     secret: Option<ClusterSecret>,
     /// The default of `cluster.ordinal`.
     number: u16,
-    /// Whether stored data belongs to `number`.
-    has_data: bool,
 }
 
 impl Launch {
@@ -39,14 +38,14 @@ impl Launch {
         } else if configured.cluster.seeds.is_empty() || is_numbered(&configured) {
             return Ok(());
         }
-        self.instance = Some(Instance { secret, number: draw()?, has_data: false });
+        self.instance = Some(Instance { secret, number: draw()? });
         Ok(())
     }
 
     /// Takes over the number that the data directory of `config` records.
     pub(crate) fn keep_stored_number(&mut self, config: &NodeConfig) {
         if let (Some(instance), Some((number, _))) = (&mut self.instance, preflight::volume_owner(config)) {
-            (instance.number, instance.has_data) = (number, preflight::volume_has_data(config));
+            instance.number = number;
         }
     }
 }
@@ -67,9 +66,10 @@ impl NodeConfig {
         self.instance().is_some()
     }
 
-    /// Whether the node is an [`Instance`] without a disk, which some platforms kill 5 s after the signal to stop.
+    /// Whether the node is an [`Instance`] without a known volume, which some platforms kill 5 s after the signal to
+    /// stop. Its private folder ends with its container there.
     pub(crate) fn stops_quickly(&self) -> bool {
-        self.is_instance() && self.store.kind == StoreKind::Memory
+        self.is_instance() && (self.store.kind == StoreKind::Memory || self.private_store().is_some())
     }
 
     pub(crate) fn secret(&self) -> Option<&ClusterSecret> {
@@ -92,7 +92,7 @@ impl NodeConfig {
     pub(crate) fn redraw(&mut self) -> bool {
         let is_drawn = !self.origins.contains_key("cluster.ordinal");
         let instance = self.launch.as_mut().and_then(|launch| launch.instance.as_mut());
-        let (Some(instance), Ok(number)) = (instance.filter(|it| is_drawn && !it.has_data), draw()) else {
+        let (Some(instance), Ok(number)) = (instance.filter(|_| is_drawn), draw()) else {
             return false;
         };
         instance.number = number;

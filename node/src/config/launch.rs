@@ -2,7 +2,7 @@
 //!
 //! Invariant: such a default applies only to a key that no file, variable, flag or override sets.
 
-use std::{ffi::OsString, fmt, net::IpAddr, path::PathBuf};
+use std::{ffi::OsString, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use super::{
     Flag, HttpOptions, NodeConfig, Origin, Problem, Role, Sources, defaults, instances::Instance, key::Diagnostics,
     source,
 };
-use crate::net::address;
+use crate::{files::private_store::PrivateStore, net::address};
 
 /// The application that a node supervises.
 #[derive(Clone, Debug, Default)]
@@ -39,10 +39,24 @@ pub(crate) struct Launch {
     pub(crate) refuses_upgrades: bool,
     /// The application's options for which the node has no keys.
     pub(crate) http_options: HttpOptions,
-    /// Why a single instance with `--replay` has no folder for its store.
-    pub(crate) store_problem: Option<String>,
-    /// The folder that an earlier start with `--replay` has left, if this node does not use it.
-    pub(crate) unused_store: Option<PathBuf>,
+    pub(crate) store: StorePlace,
+}
+
+/// What the command has found when it placed the store.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StorePlace {
+    /// The folder that it has chosen.
+    pub(crate) private: Option<PrivateStore>,
+    /// Why a start that can do without a folder has none.
+    pub(crate) problem: Option<String>,
+    /// In a start without history: for how long the store must keep the events of an earlier one.
+    pub(crate) earlier_ttl: Duration,
+    /// The private folder, if it has events but this node does not use it.
+    pub(crate) unused: Option<PathBuf>,
+    /// At the first start of a command: the folder in which another command of this directory has left events.
+    pub(crate) of_other_command: Option<PathBuf>,
+    /// The folders that it has deleted, because their events had expired.
+    pub(crate) deleted: Vec<PathBuf>,
 }
 
 /// What becomes of the application's own adapter.
@@ -93,6 +107,21 @@ impl NodeConfig {
     /// - The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
     pub(crate) fn has_application(&self) -> bool {
         self.launch.is_some()
+    }
+
+    /// Whether the application's events are stored for late joiners.
+    pub(crate) fn has_history(&self) -> bool {
+        self.replay.stores() || !self.workers.history.is_empty()
+    }
+
+    /// The folder of the store, if `starling start` has chosen it.
+    pub(crate) fn private_store(&self) -> Option<&PrivateStore> {
+        self.launch.as_ref()?.store.private.as_ref()
+    }
+
+    /// See [`StorePlace::earlier_ttl`].
+    pub(crate) fn earlier_ttl(&self) -> Duration {
+        self.launch.as_ref().map_or(Duration::ZERO, |launch| launch.store.earlier_ttl)
     }
 
     pub(crate) fn http_options(&self) -> HttpOptions {

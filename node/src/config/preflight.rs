@@ -74,11 +74,6 @@ pub(super) fn volume_owner(config: &NodeConfig) -> Option<(u16, String)> {
     Some((number.parse().ok()?, name.to_owned()))
 }
 
-/// Whether the data directory holds more than the record of its owner.
-pub(super) fn volume_has_data(config: &NodeConfig) -> bool {
-    fs::read_dir(&config.store.dir).is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() != OWNER_FILE))
-}
-
 /// Records this node as the owner of the data directory. Write errors are ignored, because the store reports disk
 /// problems.
 pub(crate) fn claim_volume(config: &NodeConfig) {

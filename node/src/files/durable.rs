@@ -1,6 +1,20 @@
 //! Makes a renamed file survive a crash of the machine.
 
-use std::{fs::File, io, path::Path};
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::Path,
+};
+
+/// Replaces the file atomically, even if the machine crashes during the write.
+pub(crate) fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
+    let new = file.with_extension("new");
+    let mut out = File::create(&new)?;
+    out.write_all(content)?;
+    out.sync_all()?;
+    fs::rename(new, file)?;
+    sync_parent(file)
+}
 
 /// Syncs the directory that holds `file`. A file system that cannot sync directories is no error.
 pub(crate) fn sync_parent(file: &Path) -> io::Result<()> {

@@ -34,6 +34,7 @@ use super::{
     threads::Threads,
     tombstones::Tombstones,
     view::running_peers,
+    withheld::Withheld,
 };
 use crate::{
     auth::Authenticator,
@@ -68,6 +69,7 @@ pub(crate) struct NodeState {
     pub(crate) store: Store,
     pub(crate) repairs: Repairs,
     pub(crate) tombstones: Arc<Tombstones>,
+    pub(crate) withheld: Arc<Withheld>,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) absences: Absences,
     pub(crate) departures: Departures,

@@ -7,7 +7,7 @@
 
 use std::{
     fs,
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::peer_call::json;
-use crate::files::durable::sync_parent;
+use crate::files::durable;
 
 /// A grow-only set that is replicated to every node.
 pub(crate) trait ReplicatedSet {
@@ -84,12 +84,7 @@ pub(crate) fn read<F: DeserializeOwned>(directory: &Path, kind: &str) -> Vec<F> 
 
 /// Replaces the file atomically, even if the machine crashes during the write.
 pub(crate) fn write(facts: &impl Serialize, file: &Path) -> io::Result<()> {
-    let new = file.with_extension("new");
-    let mut out = fs::File::create(&new)?;
-    out.write_all(&json(facts))?;
-    out.sync_all()?;
-    fs::rename(new, file)?;
-    sync_parent(file)
+    durable::replace(file, &json(facts))
 }
 
 /// Writes a set to its file in a data directory.

@@ -101,11 +101,11 @@ impl Settings {
     }
 
     /// The policy by which the store retains messages when it opens. No worker has linked by then, so it allows for the
-    /// longest recovery window that one can request.
+    /// longest recovery window that one can request, and for the events of an earlier start with history.
     pub(crate) fn store_policy(&self) -> Policy {
         let retention = WorkerRetention::default();
         if self.config.workers.enabled {
-            retention.raise(self.worker_retention(u64::MAX));
+            retention.raise(self.worker_retention(u64::MAX).max(self.config.earlier_ttl()));
         }
         let mut policy = policy(&self.config);
         policy.retain_for_workers(retention);
@@ -164,7 +164,7 @@ fn decoder(config: &NodeConfig) -> DecoderLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Sources;
+    use crate::config::{Launch, Sources};
 
     #[test]
     fn the_store_allows_for_the_longest_recovery_window_before_a_worker_links() {
@@ -173,5 +173,13 @@ mod tests {
         let longest = Duration::from_secs(3_600) + RENEW_INTERVAL + settings.heartbeat();
         assert_eq!(settings.store_policy().longest_ttl(), longest);
         assert_eq!(settings.policy.longest_ttl(), settings.config.store.history.ttl);
+    }
+
+    #[test]
+    fn the_store_keeps_the_events_of_an_earlier_start_for_their_own_ttl() {
+        let mut launch = Launch::default();
+        launch.store.earlier_ttl = Duration::from_hours(48);
+        let config = NodeConfig::load_for(Some(launch), &Sources::of_text(Some("workers.enabled = true")), "");
+        assert_eq!(Settings::new(config.unwrap()).store_policy().longest_ttl(), Duration::from_hours(48));
     }
 }

@@ -25,6 +25,7 @@ use crate::{
         epoch_marks::{EpochMarks, Mark},
         replicated_set::{self, ReplicatedSet},
         settings::SharedSettings,
+        withheld::Withheld,
     },
 };
 
@@ -149,11 +150,12 @@ impl ReplicatedSet for Tombstones {
     }
 }
 
-/// The retention policy of rooms, with deleted history excluded.
+/// The retention policy of rooms, with deleted and withheld history excluded.
 #[derive(Debug)]
 pub(crate) struct RoomRetention {
     pub(crate) live: SharedSettings,
     pub(crate) tombstones: Arc<Tombstones>,
+    pub(crate) withheld: Arc<Withheld>,
 }
 
 impl Retention for RoomRetention {
@@ -162,7 +164,9 @@ impl Retention for RoomRetention {
     }
 
     fn show(&self, room: &RoomKey) -> RetentionLimits {
-        RetentionLimits { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.show(room) }
+        let withheld_ms = if recovery::is_record(room.room()) { 0 } else { self.withheld.before_ms() };
+        let since_ms = self.tombstones.deleted_before(room).max(withheld_ms);
+        RetentionLimits { since_ms, ..self.live.load().policy.show(room) }
     }
 
     fn syncs(&self, room: &RoomKey) -> bool {
@@ -221,7 +225,9 @@ mod tests {
     #[test]
     fn a_tombstone_limits_what_is_shown_and_what_is_kept() {
         let settings = Settings::new(NodeConfig::load(&Sources::of_text(Some("workers.enabled = true")), "").unwrap());
-        let retention = RoomRetention { live: Arc::new(ArcSwap::from_pointee(settings)), tombstones: Arc::default() };
+        let withheld = Arc::new(Withheld::open(&settings.config, 1));
+        let live = Arc::new(ArcSwap::from_pointee(settings));
+        let retention = RoomRetention { live, tombstones: Arc::default(), withheld };
         retention.tombstones.add(&[fact("a", 7)]);
         let since = |room: RoomKey| (retention.show(&room).since_ms, retention.keep(&room).since_ms);
         assert_eq!([since(RoomKey::new("/", "a")), since(RoomKey::new("/", "b"))], [(7, 7), (0, 0)]);

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { readdirSync, readFileSync } from "node:fs";
-import { delimiter, join } from "node:path";
+import { readdirSync } from "node:fs";
+import { delimiter } from "node:path";
 import { describe, test } from "node:test";
 import { saved } from "../../support/scratch.mjs";
 import { Application, chat, inPackage } from "../start/harness.mjs";
@@ -147,7 +147,6 @@ describe("applications under starling start", { concurrency: 3 }, () => {
     }
     const [first, second] = apps;
     for (const app of apps) await app.serving();
-    assert.match(readFileSync(join(first.folder, "starling-data/.gitignore"), "utf8"), /^\/\*$/m);
     first.child.kill("SIGHUP");
     await first.until(() => first.output.includes("the configuration was read again"));
     assert.match(await first.page("/socket.io/?EIO=4&transport=polling"), /"pingInterval":7000/);

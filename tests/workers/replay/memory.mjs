@@ -5,7 +5,6 @@ import { parseArgs } from "node:util";
 import { Container } from "../../support/container.mjs";
 import { isolate } from "../../support/machines.mjs";
 import { check, failedChecks, seconds, sum, waitFor } from "../../support/report.mjs";
-import { freshFolder } from "../../support/scratch.mjs";
 import { OPEN_ADMIN_PORT, Service, WAIT_MS } from "../../support/service/service.mjs";
 import { pause } from "../../support/wait.mjs";
 import { beside, range } from "./pages.mjs";
@@ -78,7 +77,7 @@ async function run(service, containers, scenario) {
 for (const scenario of SCENARIOS.filter(({ name }) => name.includes(values.only))) {
   /** @type {string[]} */
   const prefix = [];
-  const env = { ...OPEN_ADMIN_PORT, XDG_STATE_HOME: freshFolder(), CACHE_MEGABYTES: String(cache) };
+  const env = { ...OPEN_ADMIN_PORT, CACHE_MEGABYTES: String(cache) };
   const command = [process.execPath, beside("memory_server.mjs")];
   const service = new Service({ mode: instances > 1 ? "mesh" : "keep", command, flags: ["--replay", "step"], env }, { prefix });
   const containers = range(instances).map(() => new Container(megabytes));

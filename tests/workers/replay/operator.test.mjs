@@ -1,11 +1,11 @@
-// What an operator sees of `--replay`: where the history lies, its settings, refusals, and the commands for it.
+// What an operator sees of `--replay`: its settings, refusals, and the commands for it.
 
 import assert from "node:assert/strict";
-import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
-import { freshFolder, saved } from "../../support/scratch.mjs";
+import { freshFolder } from "../../support/scratch.mjs";
 import { pause } from "../../support/wait.mjs";
 import { Page, range, REPLAY, serviceOf, text } from "./pages.mjs";
 
@@ -22,30 +22,8 @@ async function history(instance, ...words) {
 
 const listed = async (instance) => (await history(instance, "list")).rooms.map(({ namespace, room, events }) => `${namespace} ${room} ${events}`);
 
-test("a single instance keeps its history through a stop, in a private folder outside the application's", async (t) => {
-  const service = single(t, { cwd: freshFolder(), flags: [...REPLAY, "--config", saved("")] });
-  const first = await service.add();
-  const [, folder] = /replaying "text": the last 100 events of a room, for 1day; the history is in (\S+)/.exec(first.program.output);
-  assert.ok(folder.startsWith(service.release.env.XDG_STATE_HOME), folder);
-  await (await Page.open(first)).do(text("kept", "lobby"));
-  const second = await service.restart(first, { flags: REPLAY });
-  assert.deepEqual([await late(second, "lobby"), statSync(folder).mode & 0o777, readdirSync(service.release.cwd)], [["kept"], 0o700, []]);
-
-  const obstacles = { "another instance uses": {}, "cannot write": { XDG_STATE_HOME: saved("") }, "inside the application": { XDG_STATE_HOME: join(service.release.cwd, "state") } };
-  for (const [why, env] of Object.entries(obstacles)) {
-    const { program } = await service.add({ env });
-    assert.match(program.output, new RegExp(`${why}.*set STARLING_STORE__DIR.*the history is in memory`, "s"));
-  }
-});
-
-test("the default store of a configuration file causes a warning", async (t) => {
-  const service = single(t, { flags: ["--config", saved("")] });
-  assert.match((await service.add()).program.output, /the store is in the application's folder/);
-  assert.doesNotMatch((await service.add({ env: { STARLING_STORE__DIR: freshFolder() } })).program.output, /application's folder/);
-});
-
 test("without the flag, a client receives no pid and nothing is stored", async (t) => {
-  const service = single(t, { flags: [] });
+  const service = single(t, { flags: [], env: { XDG_STATE_HOME: freshFolder() } });
   const one = await service.add();
   const page = await Page.open(one, [text("gone"), text("gone", "lobby")]);
   assert.deepEqual([page.socket._pid, await listed(one), readdirSync(service.release.env.XDG_STATE_HOME)], [undefined, [], []]);
@@ -98,20 +76,6 @@ test("an operator lists, erases and restores rooms and whole namespaces, and mem
   const fresh = await single(t).add();
   await history(fresh, "restore", backup);
   assert.deepEqual([await listed(fresh), await late(fresh)], [all, [4]]);
-});
-
-test("after the flag is removed, an erasure fails until the folder of the replay is gone", async (t) => {
-  const service = single(t, { cwd: freshFolder() });
-  const first = await service.add();
-  await (await Page.open(first, [["join", "lobby"], text("secret", "lobby")])).shown("lobby");
-  const second = await service.restart(first, { flags: [] });
-  const [, folder] = /earlier start with --replay or --retain remain in (\S+),/.exec(second.program.output);
-  for (const scope of ["--all", "lobby"]) {
-    const { code, output } = await second.command(["history", "erase", scope]);
-    assert.deepEqual([code, output.includes(`remain in ${folder}`)], [1, true], output);
-  }
-  rmSync(folder, { recursive: true });
-  assert.deepEqual(await history(second, "erase", "--all"), { rooms: 0, events: 0 });
 });
 
 test("in a configured store, an erasure also covers the events that are no longer shown without the flag", async (t) => {

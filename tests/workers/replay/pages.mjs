@@ -1,7 +1,6 @@
 // Services of server.mjs or server.py, and clients that show the event `text`.
 
 import { fileURLToPath } from "node:url";
-import { freshFolder } from "../../support/scratch.mjs";
 import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
 import { pause, until } from "../../support/wait.mjs";
 
@@ -17,8 +16,7 @@ export const text = (value, room = null, except = null) => ["emit", "text", valu
 export const score = (value, room = null) => ["emit", "score", value, room, null];
 
 export function serviceOf(language, release, options) {
-  const env = { XDG_STATE_HOME: freshFolder(), ...release.env };
-  return new Service({ command: script(language, beside("server")), flags: REPLAY, ...release, env }, options);
+  return new Service({ command: script(language, beside("server")), flags: REPLAY, ...release }, options);
 }
 
 let sentinels = 0;

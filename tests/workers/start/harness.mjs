@@ -79,7 +79,7 @@ export class Application {
 
   /** As `start`, for a whole command line. */
   spawn([program, ...words], variables, cwd = this.folder) {
-    this.child = spawn(program, words, { cwd, env: environment(variables) });
+    this.child = spawn(program, words, { cwd, env: environment({ XDG_STATE_HOME: `${this.folder}-state`, ...variables }) });
     for (const stream of [this.child.stdout, this.child.stderr]) stream.on("data", (text) => (this.output += text));
     this.exited = once(this.child, "close").then(([code]) => code);
     return this;

@@ -48,6 +48,7 @@ use crate::{
         shutdown::Shutdown,
         threads::Threads,
         tombstones::Tombstones,
+        withheld::Withheld,
     },
     worker::{registry::Registry, retained::RetainedNames},
 };
@@ -107,7 +108,7 @@ pub(super) fn assemble(
     let behind = backend::start(config, opened.generation, &metrics, health.clone());
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let workers = registry(config, shards);
+    let (workers, withheld) = (registry(config, shards), Arc::new(Withheld::open(config, clock::wall_ms())));
     settings.policy.retain_for_workers(workers.journal().shared_retention());
     let live = SharedSettings::new(ArcSwap::from_pointee(settings));
     let Layers { handler, headers, api_keys, visits } =
@@ -128,6 +129,7 @@ pub(super) fn assemble(
         store: opened.store.clone().into(),
         repairs: Repairs::default(),
         tombstones: Arc::new(forgotten),
+        withheld,
         mesh: mesh.map(Into::into),
         absences: Default::default(),
         departures: Default::default(),
@@ -188,7 +190,7 @@ fn registry(config: &NodeConfig, shards: usize) -> Registry {
     let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };
     let dir = (config.store.kind == StoreKind::Sled).then_some(config.store.dir.as_path());
     workers.retained_names().open(&config.replay, dir, clock::wall_ms());
-    if let Some(unused) = config.launch.as_ref().and_then(|launch| launch.unused_store.as_deref()) {
+    if let Some(unused) = config.launch.as_ref().and_then(|launch| launch.store.unused.as_deref()) {
         RetainedNames::default().open(&Replay::default(), Some(unused), 0);
     }
     workers

@@ -47,7 +47,11 @@ fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     let limits = slot::Limits {
         history_size: u32::try_from(history.size).unwrap_or(u32::MAX),
         history_ttl: history.ttl,
-        retention: Some(Arc::new(RoomRetention { live: context.live.clone(), tombstones: context.tombstones.clone() })),
+        retention: Some(Arc::new(RoomRetention {
+            live: context.live.clone(),
+            tombstones: context.tombstones.clone(),
+            withheld: context.withheld.clone(),
+        })),
         cold: if cluster.seeds.is_empty() { Duration::ZERO } else { slot::Limits::default().cold },
         ghost: cluster.presence_ghost,
         needs_quorum: cluster.minority == Minority::ReadOnly,

@@ -5,7 +5,7 @@
 //! Invariant: a link counts only where the users who can change it could replace the directory itself.
 
 use std::{
-    fs,
+    env, fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
@@ -14,6 +14,11 @@ use crate::state::reloads::CURRENT_LINK;
 
 /// The mode bits of a shared folder such as `/tmp`: sticky, or writable by all.
 const SHARED: u32 = 0o1002;
+
+/// The path by which this process's resolved working directory is known through all deploys.
+pub(crate) fn application_directory(resolved: &Path) -> PathBuf {
+    choose(resolved, env::var_os("PWD").map(PathBuf::from), &aliases(resolved))
+}
 
 /// The other paths of `resolved`, each through a link in one of the folders above it.
 pub(super) fn aliases(resolved: &Path) -> Vec<PathBuf> {

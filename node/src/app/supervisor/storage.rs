@@ -1,144 +1,103 @@
-//! Where the application's history lies: chooses the folder for a replay, and reports it.
+//! Reports where the application's history lies, and refuses a start that would get another's history or lose its own.
 //!
-//! Invariant: a chosen folder is never inside that of the application, which may serve its files to anyone.
+//! Invariant: only the first port of a start can be refused. The service that then runs may move to any port.
 
-use std::{
-    env,
-    ffi::OsString,
-    fs::{self, DirBuilder},
-    os::unix::fs::DirBuilderExt,
-    path::{Path, PathBuf},
-};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use anyhow::{Context as _, ensure};
-use xxhash_rust::xxh3::xxh3_64;
+use anyhow::bail;
 
-use super::directory;
 use crate::{
-    config::{Flag, Launch, NodeConfig, Raw, StoreKind},
-    files::git_ignore,
+    config::{NodeConfig, StoreKind},
+    state::NodeState,
 };
 
-/// The launch that gives a single instance with a replay a store on disk, unless the operator has chosen the store.
-/// Any other launch only learns of the folder that an earlier one has left.
-pub(crate) fn place_store(configured: &NodeConfig) -> Option<Launch> {
-    let is_decided = match configured.store.kind {
-        StoreKind::Memory => configured.is_set_by_operator("store.kind"),
-        // The rooms of `workers.history` may have events in the default folder.
-        StoreKind::Sled => configured.is_set_by_operator("store.dir") || !configured.workers.history.is_empty(),
-    };
-    let mut launch = configured.launch.clone()?;
-    if !configured.replay.stores() || configured.has_mesh() || is_decided {
-        let used = configured.store.dir.canonicalize().ok().filter(|_| configured.store.kind == StoreKind::Sled);
-        let (folder, _) = locate(&launch).ok()?;
-        let is_unused = persistence::holds_store(&folder) && folder.canonicalize().ok() != used;
-        return is_unused.then_some(Launch { unused_store: Some(folder), ..launch });
+/// Compares the application's ports with those that its private folder has recorded.
+#[derive(Default)]
+pub(super) struct PortCheck {
+    has_passed: AtomicBool,
+}
+
+impl PortCheck {
+    /// Fails if the folder has the events of a service that listened on none of these ports.
+    pub(super) fn check(&self, node: &NodeState, ports: &[u16]) -> Result<(), String> {
+        let settings = node.settings();
+        let Some(folder) = settings.config.private_store().filter(|_| !self.has_passed.load(Relaxed)) else {
+            return Ok(());
+        };
+        let recorded = folder.record().ports;
+        let is_foreign = !ports.iter().any(|port| recorded.contains(port))
+            && node.store.inventory().values().any(|slot| slot.last > 0);
+        let (Some(earlier), Some(port), true) = (recorded.first(), ports.first(), is_foreign) else { return Ok(()) };
+        Err(format!(
+            "the application listens on port {port}, but {} has the history of a service on port {earlier}: set \
+             STARLING_STORE__DIR (store.dir) to that folder if it is the same service, and otherwise to another",
+            folder.path().display()
+        ))
     }
-    let default = |path, value: &str| Flag {
-        name: configured.replay.flag().unwrap_or_default(),
-        path,
-        raw: Raw::Word(value.to_owned()),
-    };
-    launch.defaults.retain(|flag| flag.path != "store.kind");
-    match create_folder(&launch) {
-        Ok(folder) => launch.defaults.push(default("store.dir", &folder)),
-        Err(error) => {
-            launch.defaults.push(default("store.kind", "memory"));
-            launch.store_problem = Some(format!("{error:#}"));
+
+    /// Records the ports on which the node listens for the application. This blocks if they have changed.
+    pub(super) fn record(&self, node: &NodeState, mut ports: Vec<u16>) {
+        let settings = node.settings();
+        let Some(folder) = settings.config.private_store() else { return };
+        let mut record = folder.record();
+        if self.has_passed.swap(true, Relaxed) {
+            ports.extend(&record.ports);
+        }
+        ports.sort_unstable();
+        ports.dedup();
+        record.ports = ports;
+        if let Err(error) = folder.save(&record) {
+            tracing::warn!(%error, "cannot record the application's port in {}", folder.path().display());
         }
     }
-    Some(launch)
 }
 
-/// The private folder that belongs to the application's directory, command and `PORT`, and that directory.
-fn locate(launch: &Launch) -> anyhow::Result<(PathBuf, OsString)> {
-    let absolute = |path: &PathBuf| path.is_absolute();
-    let in_home = || Some(env::home_dir().filter(absolute)?.join(".local/state"));
-    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(absolute).or_else(in_home);
-    let (state, current) = (state.context("neither XDG_STATE_HOME nor HOME is set")?, env::current_dir()?);
-    ensure!(!is_inside(&state, &current), "{} is inside the application's folder", state.display());
-
-    let followed = directory::choose(&current, env::var_os("PWD").map(PathBuf::from), &directory::aliases(&current));
-    let (followed, port) = (followed.into_os_string(), env::var_os("PORT").unwrap_or_default());
-    let parts = [&followed, &port, &launch.program].into_iter().chain(&launch.arguments);
-    Ok((state.join(folder_name(parts)), followed))
+/// Fails if the start would leave the events of an earlier command behind. A peer that serves has them too.
+pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
+    let settings = node.settings();
+    let other = settings.config.launch.as_ref().and_then(|launch| launch.store.of_other_command.as_ref());
+    let Some(folder) = other.filter(|_| !node.health.has_serving_peer()) else { return Ok(()) };
+    bail!(
+        "this command would start an empty history, and {} has events of another command in this directory: set \
+         STARLING_STORE__DIR (store.dir) to that folder to continue them, or to another folder, or delete it",
+        folder.display()
+    )
 }
 
-fn folder_name<'a>(parts: impl Iterator<Item = &'a OsString>) -> String {
-    format!("starling/{:016x}", xxh3_64(&Vec::from_iter(parts.map(|part| part.as_encoded_bytes())).join(&0)))
-}
-
-fn create_folder(launch: &Launch) -> anyhow::Result<String> {
-    let (folder, followed) = locate(launch)?;
-    let name = folder.to_str().context("the name of the folder for state is not UTF-8")?;
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-    // The file proves that the folder is writable, and shows an operator which application it belongs to.
-    let written = created.and_then(|()| fs::write(folder.join("application"), followed.as_encoded_bytes()));
-    written.with_context(|| format!("cannot write to {name}"))?;
-    ensure!(!persistence::is_in_use(&folder)?, "another instance uses {name}");
-    Ok(name.to_owned())
-}
-
-/// Whether a path, which need not exist, is inside a resolved folder other than the root.
-fn is_inside(path: &Path, folder: &Path) -> bool {
-    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
-    folder.parent().is_some() && existing.is_some_and(|existing| existing.starts_with(folder))
-}
-
-/// Logs what is stored where, and protects a store that lies in the application's folder.
+/// Logs what is stored where.
 pub(super) fn report(config: &NodeConfig) {
-    let (store, replay) = (&config.store, &config.replay);
-    if let Some(problem) = config.launch.as_ref().and_then(|launch| launch.store_problem.as_ref()) {
-        tracing::warn!("the history has no folder of its own: {problem}; set STARLING_STORE__DIR");
+    let (store, replay, Some(launch)) = (&config.store, &config.replay, &config.launch) else { return };
+    if let Some(problem) = &launch.store.problem {
+        tracing::warn!("the store is in memory, because it has no folder: {problem}; set STARLING_STORE__DIR");
     }
-    if let Some(folder) = config.launch.as_ref().and_then(|launch| launch.unused_store.as_ref()) {
+    for folder in &launch.store.deleted {
+        tracing::info!("deleted {}, because the events of an earlier start in it have expired", folder.display());
+    }
+    if let Some(folder) = &launch.store.unused {
         tracing::warn!(
-            "the events of an earlier start with --replay or --retain remain in {}, where they neither expire nor can be erased: \
-             delete that folder",
+            "the events of an earlier start remain in {}, which this start does not use; a start after their ttl deletes it",
             folder.display()
         );
     }
-    if replay.stores() {
-        let place = match store.kind {
-            StoreKind::Sled => store.dir.display().to_string(),
-            StoreKind::Memory if config.has_mesh() => {
-                "the cluster's memory, and ends with its last instance".to_owned()
-            }
-            StoreKind::Memory => "memory, and ends with this instance".to_owned(),
-        };
-        let quoted = |names: &[String]| Vec::from_iter(names.iter().map(|name| format!("{name:?}"))).join(", ");
-        let (last, ttl) = (replay.last, humantime::format_duration(replay.ttl));
-        if replay.is_on() {
-            let names = quoted(&replay.events);
-            tracing::info!("replaying {names}: the last {last} events of a room, for {ttl}; the history is in {place}");
-        }
-        if !replay.retain.is_empty() {
-            let names = quoted(&replay.retain);
-            tracing::info!(
-                "retaining {names}: the newest event of each in a room, for {ttl}; the history is in {place}"
-            );
-        }
+    let place = match store.kind {
+        StoreKind::Sled => store.dir.display().to_string(),
+        StoreKind::Memory if config.has_mesh() => "the cluster's memory, and ends with its last instance".to_owned(),
+        StoreKind::Memory => "memory, and ends with this instance".to_owned(),
+    };
+    if !config.earlier_ttl().is_zero() {
+        tracing::info!("the events of an earlier start stay in {place} until they expire, and are not sent");
     }
-    if store.kind == StoreKind::Sled && !config.origins.contains_key("store.dir") {
-        tracing::warn!(
-            "the store is in the application's folder, from which a static file server would serve its messages: set \
-             store.dir to another folder than {}",
-            store.dir.display()
-        );
-        // `git add .` would take its sessions and messages.
-        if let Err(error) = git_ignore::add(&store.dir, "/*\n") {
-            tracing::warn!(%error, "cannot hide the data directory from Git");
-        }
+    let quoted = |names: &[String]| Vec::from_iter(names.iter().map(|name| format!("{name:?}"))).join(", ");
+    let (last, ttl) = (replay.last, humantime::format_duration(replay.ttl));
+    if replay.is_on() {
+        let names = quoted(&replay.events);
+        tracing::info!("replaying {names}: the last {last} events of a room, for {ttl}; the history is in {place}");
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_application_keeps_the_folder_that_version_0_6_0_gave_it() {
-        let parts = ["/usr", "3000", "node", "server.js"].map(OsString::from);
-        assert_eq!(folder_name(parts.iter()), "starling/79d4a1215fb82c22");
+    if !replay.retain.is_empty() {
+        let names = quoted(&replay.retain);
+        tracing::info!("retaining {names}: the newest event of each in a room, for {ttl}; the history is in {place}");
+    }
+    if !config.workers.history.is_empty() {
+        tracing::info!("storing the rooms {}; the history is in {place}", quoted(&config.workers.history));
     }
 }

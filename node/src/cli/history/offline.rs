@@ -25,8 +25,8 @@ const QUEUED_BYTES_MAX: usize = 8 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES: u32 = 3_000;
 
-/// A store that is opened for export or import.
-pub(super) struct OfflineStore {
+/// A store that is opened for a command.
+pub(in crate::cli) struct OfflineStore {
     store: Store,
     /// The highest offset that each slot has ever held.
     pub(super) heads: BTreeMap<u16, u64>,
@@ -36,7 +36,7 @@ pub(super) struct OfflineStore {
 }
 
 impl OfflineStore {
-    pub(super) fn open(dir: &Path) -> anyhow::Result<OfflineStore> {
+    pub(in crate::cli) fn open(dir: &Path) -> anyhow::Result<OfflineStore> {
         refuse_if_in_use(dir)?;
         let config = Config { retention: FOREVER, max_bytes: u64::MAX, ..Config::new(dir) };
         let opened = persistence::open(Kind::Sled(config), clock::wall_ms())?;
@@ -61,7 +61,7 @@ impl OfflineStore {
 
     /// Visits every intact message once, by slot and offset, and returns the number of damaged ones. The messages next
     /// to those carry a notice of the loss.
-    pub(super) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
+    pub(in crate::cli) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
         let mut damaged = 0;
         let mut next = Some(Cursor::default());
         while let Some(after) = next {
@@ -105,7 +105,7 @@ impl OfflineStore {
     }
 
     /// Saves the resume states and closes the store.
-    pub(super) fn close(self) -> anyhow::Result<()> {
+    pub(in crate::cli) fn close(self) -> anyhow::Result<()> {
         for (slot, state) in &self.states {
             self.store.put_meta(*slot, state.clone())?;
         }

@@ -81,9 +81,7 @@ pub(super) fn list(ListArgs { namespace, node }: &ListArgs) -> anyhow::Result<Ex
     }
     let found = cluster.slots()?;
     if let Some(folder) = &found.unused_store {
-        print_error(printable(format!(
-            "warning: the events of an earlier start with --replay or --retain remain in {folder}"
-        )));
+        print_error(printable(format!("warning: the events of an earlier start remain in {folder}")));
     }
     Ok(check_presence(&found))
 }
@@ -108,8 +106,7 @@ pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) ->
     let found = cluster.slots()?;
     if let Some(folder) = &found.unused_store {
         return Ok(fail(format_args!(
-            "the events of an earlier start with --replay or --retain remain in {}, which this node does not use: delete that \
-             folder, or erase them while a single instance runs with that flag",
+            "the events of an earlier start remain in {}, which this node does not use: delete that folder",
             printable(folder)
         )));
     }

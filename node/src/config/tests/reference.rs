@@ -13,10 +13,11 @@ use crate::config::{
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration-keys.md");
 const UPDATE: &str = "UPDATE_DOCS";
 /// The defaults of `start` that are no single value, or that the node applies in place of the key's.
-const DESCRIBED: [(&str, &str); 4] = [
+const DESCRIBED: [(&str, &str); 5] = [
     ("server.listen", "A free port on loopback"),
     ("server.admin_listen", "A free port on loopback"),
-    ("store.kind", "`\"memory\"`, unless you set `store.dir` or `--config`, or one instance has a replay"),
+    ("store.kind", "`\"memory\"`, unless the application has history, or you set `store.dir` or `--config`"),
+    ("store.dir", "A [private folder](replay.md#where-the-history-lies)"),
     ("log.filter", "Warnings and the supervisor's messages, unless you set `--config`"),
 ];
 const HEAD: &str = "# Configuration keys

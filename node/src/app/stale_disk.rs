@@ -1,0 +1,126 @@
+//! Finds out from the peers whether an instance's disk may have missed an erasure, and records which peers run.
+//!
+//! Invariants:
+//! - An instance with history queries its peers before it serves, so a restart in a running cluster withholds nothing.
+//! - Each change of a node's knowledge is sent to all its peers.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    future::pending,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use mesh::{Member, MemberState, NodeId, RequestError};
+use tokio::time::sleep;
+
+use crate::{
+    runtime::{
+        clock,
+        time::{IDLE_TICK, next_tick},
+    },
+    state::{
+        NodeState,
+        health::Condition,
+        peer_call::json,
+        view::running_peers,
+        withheld::{self, Knowledge},
+    },
+};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a starting instance with a doubt waits for the links to the peers that it knows of.
+const LINK_WAIT: Duration = Duration::from_secs(2);
+const LINK_POLL: Duration = Duration::from_millis(20);
+/// How long the slots of an instance that has served get to merge with those that have the erasures.
+const MERGE_WAIT: Duration = Duration::from_secs(5);
+
+/// What each peer's process, by its number and generation, is known to know.
+type Informed = HashMap<(NodeId, u64), Knowledge>;
+
+/// Decides what the instance withholds when it begins to serve.
+pub(super) async fn check(node: &NodeState) {
+    if !node.settings().config.has_application() || !node.settings().config.has_history() {
+        return;
+    }
+    let (mut informed, deadline) = (Informed::new(), clock::now() + LINK_WAIT);
+    let has_doubt = || node.withheld.knowledge().doubts_before_ms().is_some();
+    while !exchange(node, &mut informed).await && has_doubt() && clock::now() < deadline {
+        sleep(LINK_POLL).await;
+    }
+    dismiss_if_expired(node);
+    node.withheld.lift();
+    record(node);
+    if let Some(why) = node.withheld.describe() {
+        tracing::warn!("{why}");
+    }
+}
+
+/// Informs the peers, keeps the record current, and shows the events once their doubt has ended. Never returns.
+pub(super) async fn watch(node: &NodeState) {
+    if !node.settings().config.has_application() {
+        return pending().await;
+    }
+    let (mut informed, mut doubted_at) = (Informed::new(), clock::now());
+    while node.mesh.is_some() || node.withheld.before_ms() > 0 {
+        tokio::select! {
+            () = next_tick(IDLE_TICK) => {}
+            () = node.withheld.requested() => {}
+        }
+        // A node that has left sees no peers, so the shutdown makes the last record.
+        if !node.health.is(Condition::Draining) {
+            record(node);
+        }
+        exchange(node, &mut informed).await;
+        dismiss_if_expired(node);
+        if node.withheld.knowledge().doubts_before_ms().is_some() {
+            doubted_at = clock::now();
+        } else if clock::now() >= doubted_at + MERGE_WAIT && node.withheld.lift() {
+            tracing::info!("the old events are shown again");
+        }
+    }
+    record(node);
+    pending::<()>().await;
+}
+
+/// Records the peers that may outlast this process. This blocks if they have changed.
+pub(super) fn record(node: &NodeState) {
+    let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return node.withheld.save(BTreeSet::new()) };
+    let mut running: BTreeSet<u16> = running_peers(&view, node.node).map(|member| member.node.0).collect();
+    let is_silent = |member: &&Member| member.state == MemberState::Down && !member.left;
+    let silent = Vec::from_iter(view.outside.iter().filter(is_silent).map(|member| member.node.0));
+    // If most nodes are silent, this one is probably cut off from them.
+    if silent.len() > running.len() + 1 {
+        running.extend(silent);
+    }
+    node.withheld.save(running);
+}
+
+/// Exchanges knowledge with each peer that may lack some. Returns whether all of those have replied.
+async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
+    let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return true };
+    let peers = Vec::from_iter(running_peers(&view, node.node).map(|member| (member.node, member.generation)));
+    let own = node.withheld.knowledge();
+    informed.retain(|peer, known| peers.contains(peer) && *known == own);
+    let call = node.peer_call(withheld::KIND, &json(&own), REQUEST_TIMEOUT);
+    let due = Vec::from_iter(peers.iter().filter(|peer| !informed.contains_key(peer)));
+    let replies = join_all(due.iter().map(|(peer, _)| call.query(*peer))).await;
+    for (peer, reply) in due.into_iter().zip(replies) {
+        match reply {
+            Ok(knowledge) => node.withheld.merge(knowledge),
+            // A node of 0.7.0 cannot tell, and shows what it has anyway.
+            Err(RequestError::Refused) => node.withheld.dismiss_doubt(),
+            Err(_) => continue,
+        }
+        informed.insert(*peer, own.clone());
+    }
+    informed.len() == peers.len()
+}
+
+fn dismiss_if_expired(node: &NodeState) {
+    let age = |before_ms| Duration::from_millis(clock::wall_ms().saturating_sub(before_ms));
+    let has_expired = |before_ms| age(before_ms) > node.settings().store_policy().longest_ttl();
+    if node.withheld.knowledge().doubts_before_ms().is_some_and(has_expired) {
+        node.withheld.dismiss_doubt();
+    }
+}

@@ -1,0 +1,176 @@
+//! Chooses where the store of `starling start` lies, if the operator has not.
+//!
+//! | The start has | Its store |
+//! |---|---|
+//! | History, or a setting that needs a disk | The private folder, or else the start is refused |
+//! | A configuration file, or unexpired events of an earlier start | The private folder, or else memory |
+//! | Neither | Memory |
+//!
+//! Invariant: a folder is deleted only if no process uses it, and all its events have expired.
+
+use std::{
+    env,
+    ffi::OsString,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, ensure};
+use mesh::wire::message::Frame;
+
+use crate::{
+    app::application_directory,
+    auth::Revoked,
+    cli::history::offline::OfflineStore,
+    config::{
+        Code, Launch, NodeConfig, Problem, StoreKind,
+        commands::{START, flag},
+    },
+    files::private_store::{PrivateStore, Record},
+    policy::recovery,
+    runtime::clock,
+    state::{replicated_set, settings::Settings},
+};
+
+const REMEDY: &str = "set STARLING_STORE__DIR (store.dir) to a folder of this instance, or STARLING_STORE__KIND=memory \
+    (store.kind = \"memory\") if the history may end with the last instance";
+
+/// What identifies the application, and the folder that follows from it.
+struct Home {
+    folder: PrivateStore,
+    directory: PathBuf,
+    port_variable: String,
+}
+
+/// Adds the store's defaults to `launch`, which is that of `configured`.
+pub(super) fn place(configured: &NodeConfig, launch: &mut Launch) -> Result<(), Problem> {
+    let (store, is_set) = (&configured.store, |path| configured.is_set_by_operator(path));
+    let has_disk = store.kind == StoreKind::Sled;
+    let is_decided = if has_disk { is_set("store.dir") } else { is_set("store.kind") || is_set("store.dir") };
+    if has_disk && !is_decided && persistence::holds_store(&store.dir) {
+        let text = format!("{} has a store, and the application may serve that folder to anyone", store.dir.display());
+        let remedy = "move it out of the application's folder, and name its place in store.dir or STARLING_STORE__DIR";
+        return Err(Problem::new(Code::Unsafe, text).hint(remedy));
+    }
+    let home = Home::find(launch);
+    let is_other =
+        |folder: &PrivateStore| !has_disk || folder.path().canonicalize().ok() != store.dir.canonicalize().ok();
+    let is_needed = configured.has_history() || is_set("store.kind") || !store.sync_namespaces.is_empty();
+    let wants_folder = !is_decided && (is_needed || has_disk);
+    let mut has_events = false;
+    if let Ok(Home { folder, directory, port_variable }) = &home {
+        let own = (!wants_folder).then(|| folder.clone());
+        let unused = folder.siblings(directory, port_variable).into_iter().chain(own).filter(is_other);
+        launch.store.deleted = unused.filter(delete_if_expired).map(|it| it.path().to_owned()).collect();
+        has_events = is_other(folder) && is_idle_with_events(folder);
+    }
+    if wants_folder || (has_events && !is_decided) {
+        let claimed = home.as_ref().map_err(|why| format!("{why:#}"));
+        match claimed.and_then(|home| home.claim(configured, launch).map_err(|why| format!("{why:#}"))) {
+            Ok(()) => return Ok(()),
+            Err(why) if is_needed => {
+                return Err(Problem::new(Code::Conflict, format!("the store has no folder: {why}")).hint(REMEDY));
+            }
+            Err(why) => launch.store.problem = Some(why),
+        }
+        set_default(launch, "store.kind", "memory");
+    }
+    launch.store.unused = home.ok().filter(|_| has_events).map(|home| home.folder.path().to_owned());
+    Ok(())
+}
+
+impl Home {
+    fn find(launch: &Launch) -> anyhow::Result<Home> {
+        let absolute = |path: &PathBuf| path.is_absolute();
+        let in_home = || Some(env::home_dir().filter(absolute)?.join(".local/state"));
+        let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(absolute).or_else(in_home);
+        let (state, current) = (state.context("neither XDG_STATE_HOME nor HOME is set")?, env::current_dir()?);
+        let directory = OsString::from(application_directory(&current));
+        let port = env::var_os("PORT").unwrap_or_default();
+        let identity = [&directory, &port, &launch.program].into_iter().chain(&launch.arguments);
+        let folder = PrivateStore::locate(&state, &current, identity)?;
+        Ok(Home { folder, directory: directory.into(), port_variable: port.to_string_lossy().into_owned() })
+    }
+
+    /// Makes the folder the store of `launch`.
+    fn claim(&self, configured: &NodeConfig, launch: &mut Launch) -> anyhow::Result<()> {
+        let (folder, earlier) = (&self.folder, self.folder.record());
+        let name = folder.path().to_str().context("the name of the folder for state is not UTF-8")?;
+        ensure!(!folder.is_in_use(), "another instance uses {name}");
+        let mut record = Record { port_variable: Some(self.port_variable.clone()), ..earlier.clone() };
+        if let Some(secret) = configured.secret() {
+            record.cluster = configured.cluster.seeds.iter().cloned().chain(secret.fingerprints()).collect();
+            // A cluster can change its name or its secret, but not both at once.
+            let is_same = earlier.cluster.is_empty() || earlier.cluster.iter().any(|it| record.cluster.contains(it));
+            ensure!(is_same || !has_events(folder), "{name} belongs to a cluster with another name and another secret");
+        }
+        let mut earlier_ttl = Duration::ZERO;
+        if configured.has_history() {
+            (record.ttl, record.expiry) = (history_ttl(configured), None);
+            let is_new = earlier.ports.is_empty() && (earlier.port_variable.is_some() || earlier.ttl.is_zero());
+            let siblings = if is_new { folder.siblings(&self.directory, &self.port_variable) } else { Vec::new() };
+            launch.store.of_other_command = siblings.into_iter().find(has_events).map(|it| it.path().to_owned());
+        } else {
+            record.expiry = folder.expiry();
+            if record.expiry.is_some_and(|expiry| expiry > now()) {
+                earlier_ttl = record.ttl;
+            }
+        }
+        folder.claim(&self.directory, &record).with_context(|| format!("cannot write to {name}"))?;
+        set_default(launch, "store.kind", "sled");
+        set_default(launch, "store.dir", name);
+        (launch.store.private, launch.store.earlier_ttl) = (Some(folder.clone()), earlier_ttl);
+        Ok(())
+    }
+}
+
+fn set_default(launch: &mut Launch, path: &'static str, value: &str) {
+    launch.defaults.retain(|flag| flag.path != path);
+    launch.defaults.push(flag(START, path, value));
+}
+
+/// For how long clients can read an event.
+fn history_ttl(config: &NodeConfig) -> Duration {
+    if config.workers.history.is_empty() {
+        config.replay.ttl
+    } else {
+        Settings::new(config.clone()).policy.longest_ttl()
+    }
+}
+
+fn now() -> Duration {
+    Duration::from_millis(clock::wall_ms())
+}
+
+/// Whether no process uses the folder, and it may have unexpired events.
+fn is_idle_with_events(folder: &PrivateStore) -> bool {
+    folder.expiry().is_some_and(|expiry| expiry > now()) && !folder.is_in_use()
+}
+
+/// Like [`is_idle_with_events`], but reads the store to be sure. One that cannot be read counts as having events.
+fn has_events(folder: &PrivateStore) -> bool {
+    let oldest = now().saturating_sub(folder.record().ttl);
+    is_idle_with_events(folder) && holds_event_after(folder.path(), oldest).unwrap_or(true)
+}
+
+fn holds_event_after(dir: &Path, oldest: Duration) -> anyhow::Result<bool> {
+    let is_event = |frame: Frame| {
+        let is_internal = frame.room.holds_edits() || recovery::is_record(frame.room.room());
+        !is_internal && !frame.is_deletion() && !frame.is_removed() && Duration::from_millis(frame.time_ms) > oldest
+    };
+    let (store, mut is_found) = (OfflineStore::open(dir)?, false);
+    let scanned = store.scan(|record| {
+        is_found = is_found || Frame::decode(record.body).is_ok_and(is_event);
+        Ok(())
+    });
+    store.close().and(scanned).map(|_| is_found)
+}
+
+/// Returns whether the folder was deleted. Revoked tokens do not expire with the events, so a folder with those stays.
+fn delete_if_expired(folder: &PrivateStore) -> bool {
+    folder.expiry().is_some_and(|expiry| expiry <= now())
+        && !folder.is_in_use()
+        && !replicated_set::file(folder.path(), Revoked::KIND).exists()
+        && fs::remove_dir_all(folder.path()).is_ok()
+}

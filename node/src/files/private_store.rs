@@ -1,0 +1,127 @@
+//! The folder that `starling start` chooses for a store, and its record of the application to which it belongs.
+//!
+//! Invariant: the folder is never inside that of the application, which may serve its files to anyone.
+
+use std::{
+    ffi::OsString,
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use anyhow::ensure;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::durable;
+
+/// Has the application's directory, for an operator.
+const DIRECTORY_FILE: &str = "application";
+const RECORD_FILE: &str = "owner.json";
+/// The longest `replay.ttl`. It applies to a folder of 0.7.0, which has no record.
+const UNKNOWN_TTL: Duration = Duration::from_hours(30 * 24);
+
+/// What the last start has recorded.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Record {
+    /// The variable `PORT`. `None` in a folder of 0.7.0.
+    pub(crate) port_variable: Option<String>,
+    /// The ports on which the application has listened.
+    pub(crate) ports: Vec<u16>,
+    /// The seeds of its last cluster, and the fingerprints of that cluster's secrets.
+    pub(crate) cluster: Vec<String>,
+    /// For how long the last start with history has kept events. Zero if there was none.
+    pub(crate) ttl: Duration,
+    /// When those events have all expired, as Unix time. Set by the first later start without history.
+    pub(crate) expiry: Option<Duration>,
+}
+
+/// A folder, which need not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PrivateStore(PathBuf);
+
+impl PrivateStore {
+    /// The folder below `state` for an application that runs in `current`. `identity` is its directory, its `PORT` and its
+    /// command.
+    pub(crate) fn locate<'a>(
+        state: &Path,
+        current: &Path,
+        identity: impl Iterator<Item = &'a OsString>,
+    ) -> anyhow::Result<PrivateStore> {
+        ensure!(!is_inside(state, current), "{} is inside the application's folder", state.display());
+        let hash = xxh3_64(&Vec::from_iter(identity.map(|part| part.as_encoded_bytes())).join(&0));
+        Ok(PrivateStore(state.join(format!("starling/{hash:016x}"))))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Creates the folder if necessary, and proves that it is writable.
+    pub(crate) fn claim(&self, directory: &Path, record: &Record) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        if !self.belongs_to(directory) {
+            fs::write(self.0.join(DIRECTORY_FILE), directory.as_os_str().as_encoded_bytes())?;
+        }
+        self.save(record)
+    }
+
+    pub(crate) fn record(&self) -> Record {
+        let saved = fs::read(self.0.join(RECORD_FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let ttl = if persistence::holds_store(&self.0) { UNKNOWN_TTL } else { Duration::ZERO };
+        saved.unwrap_or(Record { ttl, ..Record::default() })
+    }
+
+    /// Writes the record unless it is unchanged, so that a full disk prevents no restart.
+    pub(crate) fn save(&self, record: &Record) -> io::Result<()> {
+        let (file, text) = (self.0.join(RECORD_FILE), serde_json::to_vec(record)?);
+        if fs::read(&file).is_ok_and(|saved| saved == text) {
+            return Ok(rustix::fs::access(&self.0, rustix::fs::Access::WRITE_OK)?);
+        }
+        durable::replace(&file, &text)
+    }
+
+    /// The folders of other commands with this directory and this `PORT`.
+    pub(crate) fn siblings(&self, directory: &Path, port_variable: &str) -> Vec<PrivateStore> {
+        let entries = self.0.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
+        let others =
+            entries.map(|entry| PrivateStore(entry.path())).filter(|it| it != self && it.belongs_to(directory));
+        others.filter(|it| it.record().port_variable.as_deref() == Some(port_variable)).collect()
+    }
+
+    /// When the last event of its history expires, as Unix time. `None` if it has had no history.
+    pub(crate) fn expiry(&self) -> Option<Duration> {
+        let Record { ttl, expiry, .. } = self.record();
+        let written = persistence::last_write(&self.0).ok().filter(|_| !ttl.is_zero())?;
+        expiry.or_else(|| Some(written.duration_since(UNIX_EPOCH).ok()?.saturating_add(ttl)))
+    }
+
+    pub(crate) fn is_in_use(&self) -> bool {
+        persistence::is_in_use(&self.0).unwrap_or(false)
+    }
+
+    fn belongs_to(&self, directory: &Path) -> bool {
+        fs::read(self.0.join(DIRECTORY_FILE)).is_ok_and(|named| named == directory.as_os_str().as_encoded_bytes())
+    }
+}
+
+/// Whether a path, which need not exist, is inside a resolved folder other than the root.
+fn is_inside(path: &Path, folder: &Path) -> bool {
+    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+    folder.parent().is_some() && existing.is_some_and(|existing| existing.starts_with(folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_application_keeps_the_folder_that_version_0_6_0_gave_it() {
+        let parts = ["/usr", "3000", "node", "server.js"].map(OsString::from);
+        let folder = PrivateStore::locate(Path::new("/state"), Path::new("/usr"), parts.iter()).unwrap();
+        assert_eq!(folder.path(), Path::new("/state/starling/79d4a1215fb82c22"));
+    }
+}

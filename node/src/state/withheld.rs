@@ -1,0 +1,130 @@
+//! The old events that an instance does not show, because other instances may have erased them while it was down.
+//!
+//! `knowledge` decides that, and `app::stale_disk` exchanges it with the peers.
+//!
+//! Invariant: withheld events stay stored, replicated and erasable. Only clients cannot read them.
+
+mod knowledge;
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::PathBuf,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+pub(crate) use self::knowledge::Knowledge;
+use super::{peer_call::json, replicated_set};
+use crate::{
+    config::{NodeConfig, StoreKind},
+    logging::log_limit::warn_limited,
+};
+
+/// The request with which two nodes exchange their [`Knowledge`].
+pub(crate) const KIND: &str = "missed-erasures";
+const FILE: &str = "peers.json";
+
+/// The content of the file.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    knowledge: Knowledge,
+    /// The peers that may outlast this process.
+    running: BTreeSet<u16>,
+}
+
+/// What all threads share about the withheld events.
+#[derive(Debug)]
+pub(crate) struct Withheld {
+    knowledge: Mutex<Knowledge>,
+    /// Events from before this time are withheld. It outlasts a doubt until [`Withheld::lift`].
+    before_ms: AtomicU64,
+    file: Option<PathBuf>,
+    saved: Mutex<Option<Record>>,
+    request: Notify,
+}
+
+impl Withheld {
+    /// Continues what the previous process has recorded. A missing or damaged file is no record.
+    pub(crate) fn open(config: &NodeConfig, now_ms: u64) -> Withheld {
+        let has_disk = config.has_application() && config.store.kind == StoreKind::Sled;
+        let file = has_disk.then(|| config.store.dir.join(FILE)).filter(|file| config.has_mesh() || file.exists());
+        let saved = file.as_ref().and_then(|file| serde_json::from_slice(&fs::read(file).ok()?).ok());
+        let resume = |Record { knowledge, running }| {
+            Knowledge::after_restart(knowledge, config.cluster.ordinal, &running, now_ms)
+        };
+        let mut knowledge = saved.map_or(Knowledge::new(now_ms), resume);
+        if !config.has_history() && config.earlier_ttl().is_zero() {
+            knowledge.dismiss_doubt();
+        }
+        let before_ms = knowledge.doubts_before_ms().unwrap_or(0).into();
+        Withheld { knowledge: knowledge.into(), before_ms, file, saved: Mutex::default(), request: Notify::new() }
+    }
+
+    /// The time before which events are withheld, in Unix milliseconds; 0 if none are.
+    pub(crate) fn before_ms(&self) -> u64 {
+        self.before_ms.load(Relaxed)
+    }
+
+    pub(crate) fn knowledge(&self) -> Knowledge {
+        self.knowledge.lock().clone()
+    }
+
+    pub(crate) fn merge(&self, peer: Knowledge) {
+        let mut knowledge = self.knowledge.lock();
+        knowledge.merge(peer);
+        if let Some(before_ms) = knowledge.doubts_before_ms() {
+            self.before_ms.store(before_ms, Relaxed);
+        }
+    }
+
+    /// Handles a peer's request.
+    pub(crate) fn reply(&self, request: &[u8]) -> Option<Vec<u8>> {
+        self.merge(serde_json::from_slice(request).ok()?);
+        self.request.notify_one();
+        Some(json(&self.knowledge()))
+    }
+
+    /// Completes after a peer's request. Cancel safe.
+    pub(crate) async fn requested(&self) {
+        self.request.notified().await;
+    }
+
+    /// Ends the doubt, although no node can tell whether the events were erased.
+    pub(crate) fn dismiss_doubt(&self) {
+        self.knowledge.lock().dismiss_doubt();
+    }
+
+    /// Shows the events again, unless a doubt remains. Returns whether any were withheld.
+    pub(crate) fn lift(&self) -> bool {
+        let knowledge = self.knowledge.lock();
+        knowledge.doubts_before_ms().is_none() && self.before_ms.swap(0, Relaxed) > 0
+    }
+
+    /// Why events are withheld, if they are.
+    pub(crate) fn describe(&self) -> Option<String> {
+        let missing = Vec::from_iter(self.knowledge.lock().missing().map(u16::to_string)).join(", ");
+        if missing.is_empty() {
+            return (self.before_ms() > 0).then(|| "old events are withheld while the disks are compared".to_owned());
+        }
+        Some(format!(
+            "old events are withheld, because instances that may have erased them are absent (numbers {missing}): \
+             start those, or run `starling bootstrap` if they are lost"
+        ))
+    }
+
+    /// Writes the file if its content has changed. This blocks.
+    pub(crate) fn save(&self, running: BTreeSet<u16>) {
+        let (record, mut saved) = (Record { knowledge: self.knowledge(), running }, self.saved.lock());
+        let Some(file) = self.file.as_ref().filter(|_| saved.as_ref() != Some(&record)) else { return };
+        match replicated_set::write(&record, file) {
+            Ok(()) => *saved = Some(record),
+            Err(error) => {
+                warn_limited!(%error, "cannot write {FILE}; a restart may show events that others have erased");
+            }
+        }
+    }
+}

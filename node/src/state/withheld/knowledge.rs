@@ -1,0 +1,141 @@
+//! What a node knows about the erasures that its cluster's disks may have missed. It performs no I/O.
+//!
+//! Each node records which peers run. After a restart it has a *doubt*, because those may have accepted an erasure without
+//! it. The doubt ends when it meets a node that has none and descends from the same cluster, or when every node that may
+//! have been the last to run has returned with its disk.
+//!
+//! Invariant: neither a node with a new disk nor another stale one ends a doubt. Both take it over.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// The state that nodes exchange, and keep in their data directories.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Knowledge {
+    /// When the oldest node from which this one descends first started, in Unix milliseconds.
+    since_ms: u64,
+    doubt: Option<Doubt>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Doubt {
+    /// The events from before this time may have been erased.
+    before_ms: u64,
+    /// The nodes that may have run on.
+    awaited: BTreeSet<u16>,
+    /// The nodes that have returned with their disks.
+    returned: BTreeSet<u16>,
+}
+
+impl Knowledge {
+    /// That of a node without a past.
+    pub(super) fn new(now_ms: u64) -> Knowledge {
+        Knowledge { since_ms: now_ms, doubt: None }
+    }
+
+    /// That of the next process of the node `me`, if the peers `running` were there when this one ended.
+    pub(super) fn after_restart(self, me: u16, running: &BTreeSet<u16>, now_ms: u64) -> Knowledge {
+        let first = || Doubt { before_ms: now_ms, awaited: BTreeSet::new(), returned: BTreeSet::from([me]) };
+        let mut doubt = self.doubt.unwrap_or_else(first);
+        doubt.returned.retain(|node| *node == me);
+        if !running.is_empty() {
+            doubt.awaited.extend(running);
+            doubt.before_ms = now_ms;
+        }
+        Knowledge { doubt: doubt.unless_resolved(), ..self }
+    }
+
+    /// Adds what a peer knows. Both then know the same.
+    pub(super) fn merge(&mut self, peer: Knowledge) {
+        // The events of a younger node are not in doubt, because they are newer than the stale disk.
+        let against = |doubt: Doubt, own_ms: u64, other_ms: u64| {
+            (own_ms < other_ms).then(|| Doubt { before_ms: doubt.before_ms.min(other_ms), ..doubt })
+        };
+        self.doubt = match (self.doubt.take(), peer.doubt) {
+            (Some(own), Some(other)) => own.union(other).unless_resolved(),
+            (Some(own), None) => against(own, self.since_ms, peer.since_ms),
+            (None, Some(other)) => against(other, peer.since_ms, self.since_ms),
+            (None, None) => None,
+        };
+        self.since_ms = self.since_ms.min(peer.since_ms);
+    }
+
+    pub(super) fn dismiss_doubt(&mut self) {
+        self.doubt = None;
+    }
+
+    /// The time before which events may have been erased, if there is a doubt.
+    pub(crate) fn doubts_before_ms(&self) -> Option<u64> {
+        self.doubt.as_ref().map(|doubt| doubt.before_ms)
+    }
+
+    /// The nodes whose return would end the doubt.
+    pub(super) fn missing(&self) -> impl Iterator<Item = &u16> {
+        self.doubt.iter().flat_map(|doubt| doubt.awaited.difference(&doubt.returned))
+    }
+}
+
+impl Doubt {
+    fn union(mut self, other: Doubt) -> Doubt {
+        self.awaited.extend(other.awaited);
+        self.returned.extend(other.returned);
+        Doubt { before_ms: self.before_ms.min(other.before_ms), ..self }
+    }
+
+    fn unless_resolved(self) -> Option<Doubt> {
+        (!self.awaited.is_subset(&self.returned)).then_some(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node of a cluster that was formed at the time 1, and restarts at `now_ms`.
+    fn restarted(me: u16, running: &[u16], now_ms: u64) -> Knowledge {
+        Knowledge::new(1).after_restart(me, &running.iter().copied().collect(), now_ms)
+    }
+
+    fn meet(one: &mut Knowledge, other: &mut Knowledge) -> Option<u64> {
+        let sent = one.clone();
+        one.merge(other.clone());
+        other.merge(sent);
+        assert_eq!(one, other);
+        one.doubts_before_ms()
+    }
+
+    #[test]
+    fn the_last_node_to_run_ends_a_doubt_that_two_stale_ones_keep() {
+        let (mut a, mut b, mut last) = (restarted(1, &[2, 3], 50), restarted(2, &[1, 3], 60), restarted(3, &[], 70));
+        assert_eq!(meet(&mut a, &mut b), Some(50));
+        assert_eq!([meet(&mut a, &mut last), meet(&mut a, &mut b)], [None, None]);
+    }
+
+    #[test]
+    fn nodes_that_ended_together_have_no_doubt_once_all_are_back() {
+        let (mut a, mut b, mut c) = (restarted(1, &[2, 3], 50), restarted(2, &[1, 3], 50), restarted(3, &[1, 2], 50));
+        assert_eq!([meet(&mut a, &mut b), meet(&mut b, &mut c)], [Some(50), None]);
+    }
+
+    #[test]
+    fn a_new_disk_takes_the_doubt_over_even_under_the_awaited_number_and_keeps_its_own_events() {
+        let (mut stale, mut new) = (restarted(1, &[2], 50), Knowledge::new(30));
+        assert_eq!(meet(&mut stale, &mut new), Some(30));
+        let mut again = new.after_restart(2, &BTreeSet::new(), 90);
+        assert_eq!(meet(&mut stale, &mut again), Some(30));
+    }
+
+    #[test]
+    fn the_successor_of_a_node_that_ran_on_ends_the_doubt() {
+        let mut successor = Knowledge::new(30);
+        meet(&mut successor, &mut Knowledge::new(1));
+        assert_eq!(meet(&mut restarted(1, &[2], 50), &mut successor), None);
+    }
+
+    #[test]
+    fn a_restart_keeps_the_doubt_and_extends_it_only_if_further_peers_ran_on() {
+        let again = |running| restarted(1, &[2], 50).after_restart(1, &running, 90).doubts_before_ms();
+        assert_eq!([again(BTreeSet::new()), again(BTreeSet::from([7]))], [Some(50), Some(90)]);
+    }
+}
