@@ -184,10 +184,14 @@ async def test_history_has_no_gap_and_no_repeat(urls, clients, chat):
     )
     await writer.do(op("emit", event="end", to=chat))
     assert await reader.received(61) == [*[("n", n, b"x") for n in range(60)], ("end",)]
-    assert joined["count"] == joined["offset"] and chat in (await reader.do(op("rooms", sid=reader.id)))[0]
+    assert chat in (await reader.do(op("rooms", sid=reader.id)))[0]
 
-    (page,) = await reader.do(op("history", room=chat, since=10, epoch=joined["epoch"], limit=2))
-    assert [(event["offset"], event["args"]) for event in page["events"]] == [(11, [10, b"x"]), (12, [11, b"x"])]
+    # Rooms that share a slot share its offsets, so those of one room can have holes.
+    (whole,) = await reader.do(op("history", room=chat, last=99))
+    offsets = [event["offset"] for event in whole["events"]]
+    assert joined["count"] == sum(offset <= joined["offset"] for offset in offsets)
+    (page,) = await reader.do(op("history", room=chat, since=offsets[9], epoch=joined["epoch"], limit=2))
+    assert page["events"] == whole["events"][10:12] and page["events"][0]["args"] == [10, b"x"]
     assert page["more"] and not page["gap"]
 
     operations = [op("join", sid="self", room=chat, last=2), op("emit", event="welcome", to="self")]
@@ -201,11 +205,13 @@ async def test_history_positions_and_older_pages(urls, clients, chat):
     await client.do(*(op("emit", event="n", data=n, to=chat) for n in range(1, 6)))
     events, place = await client.received(10), {"room": chat, "epoch": joined["epoch"]}
     assert events[1::2] == [("n", n) for n in range(1, 6)]
-    assert events[::2] == [("room:position", {**place, "offset": n}) for n in range(1, 6)]
-    pages = await client.do(*(op("history", before=before, limit=2, **place) for before in (4, 2)))
+    (whole,) = await client.do(op("history", room=chat, last=5))
+    offsets = [event["offset"] for event in whole["events"]]
+    assert events[::2] == [("room:position", {**place, "offset": offset}) for offset in offsets]
+    pages = await client.do(*(op("history", before=offsets[at], limit=2, **place) for at in (3, 1)))
     assert [([each["offset"] for each in page["events"]], page["more"]) for page in pages] == [
-        ([2, 3], True),
-        ([1], False),
+        (offsets[1:3], True),
+        (offsets[:1], False),
     ]
 
 
