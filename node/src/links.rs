@@ -28,6 +28,7 @@
 //! | `emitters` | The broadcasts of processes without clients |
 //! | `repeated` | Warns about broadcasts that several workers each send |
 //! | `replayed` | Decides which named events are stored for a replay |
+//! | `retaining` | Turns retained events into writes of values |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod absence;
@@ -53,6 +54,7 @@ pub(crate) mod readiness;
 pub(crate) mod removals;
 mod repeated;
 mod replayed;
+pub(crate) mod retaining;
 pub(crate) mod session;
 #[cfg(test)]
 pub(crate) mod simulated;

@@ -25,6 +25,7 @@
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
 //! | `replay` | The names of the events that are stored for a replay |
+//! | `retained`, `values` | The names of the retained events, and how their values are stored |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `room_types` | The difference between the rooms 7 and "7" |
 //! | `user` | The user that a worker names for a socket |
@@ -75,6 +76,7 @@ pub(crate) mod route;
 pub(crate) mod tails;
 pub(crate) mod timings;
 pub(crate) mod user;
+pub(crate) mod values;
 pub(crate) mod verdict;
 
 /// The value of the `Upgrade` header.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::{
     links::{
-        absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, removals,
+        absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, removals, retaining,
         vetting::Vetting,
     },
     shard::{
@@ -29,6 +29,7 @@ pub(super) async fn run(context: &Arc<Context>) {
         readiness::watch(context),
         absence::watch(context),
         removals::watch(context),
+        retaining::watch(context),
         pauses::watch(context),
         hub::run(context),
         audit::run(context),

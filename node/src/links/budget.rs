@@ -13,7 +13,12 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) fn new(size: usize) -> Budget {
-        Budget { free: Arc::new(Semaphore::new(size)), size }
+        Budget::shared(Arc::new(Semaphore::new(size)), size)
+    }
+
+    /// For a resource of `size` that all links share.
+    pub(super) fn shared(free: Arc<Semaphore>, size: usize) -> Budget {
+        Budget { free, size }
     }
 
     pub(super) fn has(&self, amount: usize) -> bool {

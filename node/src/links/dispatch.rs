@@ -3,7 +3,10 @@
 //! Invariant: a command is passed on only with a share of each budget that it needs. Waiting for a share stops the link
 //! from being read.
 
-use std::sync::{Arc, Weak};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use mesh::{NodeId, room::RoomKey};
 use tokio::sync::{
@@ -13,7 +16,7 @@ use tokio::sync::{
 
 use super::{
     batches::Batches, budget::Budget, exporting, faults, journaling, removals, repeated::Sample, replayed,
-    vetting::Vetting,
+    retaining::Retaining, vetting::Vetting,
 };
 use crate::{
     config::Replay,
@@ -52,6 +55,7 @@ pub(super) struct Dispatcher<'a> {
     tail: Option<Tail>,
     /// Absent if no event is replayed.
     replay: Option<Replay>,
+    retaining: Option<Retaining<'a>>,
     sample: Sample,
     submitted: Budget,
     joins: Budget,
@@ -91,6 +95,7 @@ impl<'a> Dispatcher<'a> {
             context,
             tail: context.mesh.is_some().then(open_tail),
             replay: Some(&context.settings().config.replay).filter(|replay| replay.stores()).cloned(),
+            retaining: Retaining::new(context, &link),
             sample: Sample::new(&context.settings().config),
             batches: Batches::new(context, link.clone(), sender),
             link,
@@ -223,6 +228,11 @@ impl<'a> Dispatcher<'a> {
         if let Some(replay) = &self.replay {
             replayed::explain(context, replay, command);
         }
+        if let Some(retaining) = &self.retaining
+            && let Command::Broadcast(broadcast) | Command::BroadcastAck { broadcast, .. } = command
+        {
+            retaining.note(broadcast);
+        }
         if let Some(tail) = self.tail.as_ref().filter(|_| position > 0) {
             tail.push(position, command, bytes);
         }
@@ -272,6 +282,8 @@ impl<'a> Dispatcher<'a> {
             }
             Command::Bulk(bulk) => batches.push_bulk(Arc::new(bulk)).await,
             Command::Publish(publish) => self.publish(Arc::new(publish), bytes).await,
+            Command::StoreValue(broadcast) => self.retain(&broadcast, true).await,
+            Command::RemoveValue(broadcast) => self.retain(&broadcast, false).await,
             Command::Read { request, namespace, room, range } => {
                 let (key, share) = (RoomKey::new(&namespace, &room), batches.take_share(&self.reads, 1).await);
                 batches.push_for_room(&key, Input::Read { request, namespace, room, range, share });
@@ -291,11 +303,7 @@ impl<'a> Dispatcher<'a> {
             Command::SyncConnection { request, conn } => {
                 batches.push(conn.shard(), Input::Sync(conn, JointReply::empty(link.clone(), request)));
             }
-            Command::Stop(window) => {
-                link.duty().set_stopping();
-                Vetting(context).review();
-                batches.push_shared(&Shared::Stop(clock::now() + window));
-            }
+            Command::Stop(window) => self.stop(window),
         }
         self.batches.add_bytes(COMMAND_BYTES + bytes);
         Ok(())
@@ -331,8 +339,31 @@ impl<'a> Dispatcher<'a> {
         unapplied.shares_since(std::mem::replace(&mut self.reported_flushes, unapplied.next_flush()))
     }
 
+    fn stop(&mut self, window: Duration) {
+        self.link.duty().set_stopping();
+        Vetting(self.context).review();
+        self.batches.push_shared(&Shared::Stop(clock::now() + window));
+    }
+
+    /// Stores an emitter's broadcast as a value, or removes the value, if its name is retained.
+    pub(super) async fn retain_emitted(&mut self, broadcast: &Broadcast) {
+        if let Some(retaining) = &self.retaining {
+            retaining.retain_emitted(broadcast, &mut self.batches).await;
+        }
+    }
+
+    async fn retain(&mut self, broadcast: &Broadcast, is_value: bool) {
+        if let Some(retaining) = &self.retaining {
+            retaining.retain(broadcast, is_value, &mut self.batches).await;
+        }
+    }
+
     async fn publish(&mut self, publish: Arc<Publish>, bytes: usize) {
-        if let Some(request) = publish.submit {
+        let is_value = match &self.retaining {
+            Some(retaining) => retaining.publish(&publish, &mut self.batches).await,
+            None => false,
+        };
+        if let Some(request) = publish.submit.filter(|_| !is_value) {
             let share = self.batches.take_share(&self.submitted, bytes.max(SUBMITTED_BYTES_MIN)).await;
             let room = RoomKey::new(&publish.broadcast.target.namespace, &publish.room);
             self.batches.push_for_room(&room, Input::Submit { request, publish: publish.clone(), share });

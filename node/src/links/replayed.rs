@@ -18,45 +18,47 @@ pub(super) fn is_stored(context: &Context, broadcast: &Broadcast) -> bool {
     let is_active = |index: usize| context.workers.retained_names().floor(&config.retain[index]).is_some();
     let is_replayed = settings.policy.has_replay(&room) && context.workers.replay_names().selects(config, frames);
     (is_replayed || (settings.policy.has_values(&room) && retained::index_of(config, frames).is_some_and(is_active)))
-        && obstacle(context, broadcast, 1).is_none()
+        && obstacle(context, broadcast).is_none()
 }
 
 /// Logs why a command's event is not stored, if `config` names it.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands have no event")]
 pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
     let (packet, why): (_, &dyn Fn() -> Option<Unstored>) = match command {
-        Command::Broadcast(broadcast) => (&broadcast.packet, &|| obstacle(context, broadcast, 1)),
-        // A worker also excepts the sockets that it has served itself.
-        Command::Publish(publish) if publish.is_for_replay => {
-            (&publish.broadcast.packet, &|| obstacle(context, &publish.broadcast, usize::MAX))
+        Command::Broadcast(broadcast) | Command::RemoveValue(broadcast) => {
+            (&broadcast.packet, &|| obstacle(context, broadcast))
         }
+        // Its exceptions are its sender, and the sockets that the worker has served itself.
+        Command::Publish(publish) if publish.is_for_replay => (&publish.broadcast.packet, &|| {
+            obstacle(context, &publish.broadcast).filter(|why| *why != Unstored::Excepted)
+        }),
         Command::BroadcastAck { broadcast, .. } => (&broadcast.packet, &|| Some(Unstored::Acks)),
         Command::Connection(_, Action::Write { packet, .. } | Action::Emit { packet, .. }) => {
             (packet, &|| Some(Unstored::OneSocket))
         }
         _ => return,
     };
-    let replayed = replay::index_of(config, packet.frames()).map(|index| &config.events[index]);
-    if let Some(name) =
-        replayed.or_else(|| retained::index_of(config, packet.frames()).map(|index| &config.retain[index]))
-        && let Some(why) = why()
-    {
-        context.workers.replay_names().explain(name, why);
+    let (names, is_removal) = (context.workers.replay_names(), matches!(command, Command::RemoveValue(_)));
+    if let Some(index) = replay::index_of(config, packet.frames()).filter(|index| names.is_active(*index)) {
+        why().into_iter().for_each(|why| names.explain(&config.events[index], why));
+    } else if let Some(index) = retained::index_of(config, packet.frames()) {
+        // Only its `RETAIN` shows whether a broadcast's exception is its sender.
+        let applies = |why: &Unstored| match why {
+            Unstored::OneSocket | Unstored::Local | Unstored::Acks => true,
+            Unstored::Excepted => is_removal,
+            Unstored::SeveralRooms | Unstored::Volatile => false,
+        };
+        why().filter(applies).into_iter().for_each(|why| names.explain(&config.retain[index], why));
     }
 }
 
-fn obstacle(
-    context: &Context,
-    Broadcast { target, volatile, .. }: &Broadcast,
-    excepted_max: usize,
-) -> Option<Unstored> {
-    let is_socket = |name: &str| context.locate_socket(name).is_some();
+fn obstacle(context: &Context, Broadcast { target, volatile, .. }: &Broadcast) -> Option<Unstored> {
     let obstacles = [
         (target.rooms.len() > 1, Unstored::SeveralRooms),
-        (target.rooms.first().is_some_and(|room| is_socket(room)), Unstored::OneSocket),
-        (target.except.len() > excepted_max || !target.except.iter().all(|name| is_socket(name)), Unstored::Excepted),
+        (target.rooms.first().is_some_and(|room| context.locate_socket(room).is_some()), Unstored::OneSocket),
         (target.local, Unstored::Local),
         (*volatile, Unstored::Volatile),
+        (!target.except.is_empty(), Unstored::Excepted),
     ];
     obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why))
 }

@@ -222,6 +222,7 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "removals": true,
             "seen": true,
             "types": true,
+            "values": true,
             "ping_ms": liveness::ping_interval(context, hello).as_millis(),
             "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,

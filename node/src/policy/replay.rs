@@ -52,7 +52,7 @@ impl ReplayRooms {
     /// Raises a room's limits to what its replay needs.
     pub(super) fn extend(&self, room: &str, limits: History) -> History {
         if value_log::parse(room).is_some() {
-            return History { size: 1, ttl: self.value_ttl.unwrap_or(limits.ttl) };
+            return History { size: value_log::SIZE as usize, ttl: self.value_ttl.unwrap_or(limits.ttl) };
         }
         let Some(needed) = self.needed.as_ref().filter(|_| self.covers(room)) else { return limits };
         History { size: limits.size.max(needed.size), ttl: limits.ttl.max(needed.ttl) }

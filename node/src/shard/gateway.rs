@@ -326,7 +326,7 @@ impl Gateway {
             (Request::Publish(publish), Answer::Published(result)) => {
                 self.complete_publish(&socket_ref, publish, result)
             }
-            (Request::Value(read), answer) => return self.complete_value(read, &answer),
+            (Request::Value(request), answer) => return self.complete_value(&request, &answer),
             (Request::History(room), Answer::History(result)) => {
                 let history = result.map(|history| epochs::public_history(&self.env, &room, history));
                 history.map(Outcome::History).map_err(Refused::from)

@@ -10,6 +10,7 @@
 //! | `delivery/` | Selects the recipients of an event, and writes to them in order |
 //! | `ordering/` | The operations and joins that wait |
 //! | `state`, `host` | All of that state, and everything else that worker mode may use of its shard |
+//! | `value_writer` | Stores and removes the values of `replay.retain` |
 //! | `sockets/` | Admission, rooms, late joins and closing |
 //! | `recovery/` | Gives a client that has reconnected its session |
 //! | `moves/` | Moves connections between workers |
@@ -32,3 +33,4 @@ pub(crate) mod recovery;
 pub(crate) mod sockets;
 pub(crate) mod state;
 pub(crate) mod uplink;
+pub(crate) mod value_writer;

@@ -217,11 +217,13 @@ fn has_replay(context: &NodeState) -> bool {
 
 fn held(context: &NodeState) -> Shares {
     let (shards, is_in_memory) = (context.pressure.held_by_shards(), has_store_in_memory(context));
+    let (values, has_index) = (context.workers.values(), has_replay(context) && !is_in_memory);
+    let seen = values.seen().bytes() as u64;
     Shares {
         journal: context.workers.journal().bytes() as u64,
         store: if is_in_memory { context.store.held_bytes() } else { 0 },
-        indexes: shards.indexes + if has_replay(context) && !is_in_memory { context.store.index_bytes() } else { 0 },
-        backlog: context.pressure.take_backlog_bytes(),
+        indexes: shards.indexes + seen + if has_index { context.store.index_bytes() } else { 0 },
+        backlog: context.pressure.take_backlog_bytes() + values.pending_bytes() as u64,
         ..shards
     }
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytestring::ByteString;
+use mesh::room::RoomKey;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -24,6 +25,7 @@ use super::{
     external::Addressees,
     link::{Link, LinkId},
     room_index::Wildcard,
+    values::Write,
     verdict::Verdict,
 };
 
@@ -59,6 +61,8 @@ pub(crate) enum WorkerMessage {
     Undelivered(Arc<Addressees>),
     /// The node has compared its removals with those of its peers.
     Checked,
+    /// The last event for this log of a value may never be stored.
+    CheckValue(RoomKey),
     /// Later operations are about to overtake these removals, or unknown ones. The link is that of their sender.
     Overdue(Option<LinkId>, Option<Arc<[Arc<Bulk>]>>),
 }
@@ -112,6 +116,11 @@ pub(crate) enum Input {
         publish: Arc<Publish>,
         share: Share,
     },
+    /// Stores or removes a value.
+    Value {
+        write: Write,
+        request: Option<(u32, Share)>,
+    },
     Read {
         request: u32,
         namespace: ByteString,
@@ -137,6 +146,7 @@ impl Input {
             | Input::Position(_)
             | Input::Parked { .. }
             | Input::Submit { .. }
+            | Input::Value { .. }
             | Input::Read { .. } => false,
         }
     }

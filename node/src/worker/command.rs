@@ -40,6 +40,10 @@ pub(crate) enum Command {
     },
     Bulk(Bulk),
     Publish(Publish),
+    /// A `RETAIN` that makes a broadcast the value of its rooms. It delivers nothing.
+    StoreValue(Broadcast),
+    /// A `RETAIN` that removes the values of a broadcast's rooms.
+    RemoveValue(Broadcast),
     Read {
         request: u32,
         namespace: ByteString,
@@ -305,7 +309,7 @@ pub(crate) enum Action {
     Admit(Admit),
     Membership { namespace: ByteString, change: Change },
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
-    AwaitReplay { room: RoomKey, early: Vec<Packet> },
+    AwaitReplay { room: RoomKey, early: Vec<Packet>, handler_age: Duration },
     Settled,
     Seen,
     Close,

@@ -103,14 +103,10 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122..=124 => {
+        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122..=124 | 126 => {
             Command::Connection(fields.conn()?, action(kind, fields)?)
         }
-        73 => {
-            let (target, flags) = target(fields)?;
-            let volatile = flags & VOLATILE != 0;
-            Command::Broadcast(Broadcast { target, volatile, position: 0, packet: event_after_seq(fields)? })
-        }
+        73 => Command::Broadcast(broadcast(fields)?),
         74 => {
             let (request, timeout, (target, flags)) = (fields.u32()?, millis(fields)?, target(fields)?);
             let broadcast = Broadcast { target, volatile: flags & VOLATILE != 0, position: 0, packet: event(fields)? };
@@ -168,6 +164,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         118 => Command::Stalled(fields.u8()? == 1),
         119 => stamp(fields)?,
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
+        125 => retain(fields)?,
         _ => return Ok(None),
     }))
 }
@@ -197,10 +194,11 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         100 => Action::Verified { namespace: fields.namespace()?, socket: fields.str()?, user: user_name(fields)? },
         101 => Action::Decline { namespace: fields.namespace()? },
         112 => Action::Drain,
-        122 => {
+        122 | 126 => {
             let (namespace, name) = (fields.namespace()?, fields.str()?);
             let room = room_or_namespace(&namespace, Some(&*name).filter(|name| !name.is_empty()));
-            Action::AwaitReplay { room, early: fields.list(event)? }
+            let (early, age_ms) = (fields.list(event)?, if kind == 126 { fields.u32()? } else { 0 });
+            Action::AwaitReplay { room, early, handler_age: Duration::from_millis(age_ms.into()) }
         }
         123 => Action::Settled,
         124 => Action::Seen,
@@ -303,6 +301,17 @@ fn edit(fields: &mut Fields, replaces: bool) -> Result<Edit, FieldError> {
     let (request, room) = (fields.u32()?, RoomKey::new(&fields.namespace()?, &fields.str()?));
     let (epoch, offset) = (fields.str()?.to_string(), fields.u64()?);
     Ok(Edit { request, room, epoch, offset, packet: replaces.then(|| event(fields)).transpose()? })
+}
+
+fn broadcast(fields: &mut Fields) -> Result<Broadcast, FieldError> {
+    let (target, flags) = target(fields)?;
+    Ok(Broadcast { target, volatile: flags & VOLATILE != 0, position: 0, packet: event_after_seq(fields)? })
+}
+
+fn retain(fields: &mut Fields) -> Result<Command, FieldError> {
+    let (target, flags) = target(fields)?;
+    let broadcast = Broadcast { target, volatile: false, position: 0, packet: event(fields)? };
+    Ok(if flags & FOR_REPLAY == 0 { Command::RemoveValue(broadcast) } else { Command::StoreValue(broadcast) })
 }
 
 fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {

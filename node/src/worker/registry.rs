@@ -32,6 +32,7 @@ use super::{
     room_index::RoomIndex,
     route::KeyCheck,
     tails::Tails,
+    values::Values,
 };
 use crate::{
     logging::log_limit::warn_limited,
@@ -68,6 +69,7 @@ pub(crate) struct Registry {
     external: External,
     replay_names: ReplayNames,
     retained_names: RetainedNames,
+    values: Values,
     census_wanted: Notify,
 }
 
@@ -151,6 +153,10 @@ impl Registry {
 
     pub(crate) fn replay_names(&self) -> &ReplayNames {
         &self.replay_names
+    }
+
+    pub(crate) fn values(&self) -> &Values {
+        &self.values
     }
 
     pub(crate) fn retained_names(&self) -> &RetainedNames {

@@ -29,7 +29,7 @@ impl Unstored {
         match self {
             Unstored::OneSocket => "is sent to one socket",
             Unstored::SeveralRooms => "is sent to several rooms",
-            Unstored::Excepted => "excepts a room, or more than one socket",
+            Unstored::Excepted => "excepts more than its sender",
             Unstored::Local => "is local, or comes through the application's adapter",
             Unstored::Volatile => "is volatile",
             Unstored::Acks => "expects acks",

@@ -20,6 +20,8 @@ use crate::{config::Replay, files::durable, formats::head::Head};
 const FILE: &str = "retained.json";
 /// The floor of a name that is not active.
 const INACTIVE: u64 = u64::MAX;
+/// A floor this recent is later than every value that a write has given up on.
+const RAISE_MS: u64 = 10_000;
 
 /// The floor of each name, in Unix milliseconds.
 pub(crate) type Floors = BTreeMap<String, u64>;
@@ -68,6 +70,17 @@ impl RetainedNames {
             floors.insert(name.clone(), floor);
         }
         self.replace(floors, file.as_deref());
+    }
+
+    /// Raises the floor of an active name, because a value that is outdated could not be removed.
+    pub(crate) fn end_values(&self, name: &str, now_ms: u64) {
+        let file = self.file.lock();
+        if self.floor(name).is_some_and(|floor| floor + RAISE_MS <= now_ms) {
+            tracing::warn!("the earlier values of {name:?} are dropped, because a newer event could not be stored");
+            let mut floors = Floors::clone(&self.floors.load());
+            floors.insert(name.to_owned(), now_ms);
+            self.replace(floors, file.as_deref());
+        }
     }
 
     /// The floors of this node's own names, for its peers.
@@ -135,6 +148,16 @@ mod tests {
         first.note_peers(&config, &[later.advertised(&config)].iter(), 8);
         later.note_peers(&config, &[first.advertised(&config)].iter(), 9);
         assert_eq!([first.floor("score"), later.floor("score"), first.floor("clock")], [Some(8), Some(8), None]);
+    }
+
+    #[test]
+    fn a_value_that_cannot_be_removed_raises_the_floor_of_an_active_name() {
+        let names = RetainedNames::default();
+        names.open(&config(&["score"]), None, 1);
+        [50_000, 50_001]
+            .into_iter()
+            .for_each(|now_ms| ["score", "clock"].into_iter().for_each(|name| names.end_values(name, now_ms)));
+        assert_eq!([names.floor("score"), names.floor("clock")], [Some(50_000), None]);
     }
 
     #[test]

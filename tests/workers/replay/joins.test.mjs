@@ -5,7 +5,7 @@ import { after, afterEach, before, describe, test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
 import { LANGUAGES } from "../../support/service/service.mjs";
 import { pause } from "../../support/wait.mjs";
-import { Page, range, REPLAY, serviceOf, text } from "./pages.mjs";
+import { Page, range, REPLAY, serviceOf, text, toOthers } from "./pages.mjs";
 
 await isolate();
 
@@ -29,16 +29,48 @@ for (const language of LANGUAGES) {
 
     test("a namespace's events follow the admission, also those that excepted their sender", async () => {
       const sender = await Page.open(one, undefined, { namespace: "/other" });
-      await sender.do(text("all"), text("others", null, sender.socket.id));
+      await sender.do(text("all"), toOthers("others"));
       assert.deepEqual(await (await Page.open(one, undefined, { namespace: "/other" })).shown(), ["all", "others"]);
       assert.deepEqual(await sender.shown(), ["all"]);
     });
 
-    test("a greeting of the connection handler follows the old events, and other events do not wait", async () => {
+    test("a greeting of the connection handler follows the old events, and only the room's later events wait with it", async () => {
       await send(text("old", "greeted"));
-      const page = await Page.open(one, [["join", "greeted"], text("hello", "greeted"), ["emit", "users", 1, "greeted", null]]);
+      const note = (/** @type {string} */ name) => ["emit", name, 1, "greeted", null];
+      const page = await Page.open(one, [["join", "greeted"], note("earlier"), text("hello", "greeted"), note("later")]);
       await page.shown("greeted");
-      assert.deepEqual(page.events.slice(0, -1), [["users", 1], ["text", "old"], ["text", "hello"]]);
+      assert.deepEqual(page.events.slice(0, -1), [["earlier", 1], ["text", "old"], ["text", "hello"], ["later", 1]]);
+    });
+
+    test("a withdrawal stays behind its withheld message, but an ack and the events for the socket or another room do not", async () => {
+      await send(text("old", "board"));
+      const page = await Page.open(one);
+      const steps = [["join", "board"], ["join", "aside"], text("slip", "board"), ["emit", "withdrawn", 1, ["board", "other"], null]];
+      const unrelated = [["emit", "direct", 1, page.socket.id, null], ["emit", "aside", 1, "aside", null]];
+      const atAck = await new Promise((resolve) => page.socket.emit("do", [...steps, ...unrelated], () => resolve([...page.events])));
+      await page.shown("board");
+      assert.deepEqual([atAck, page.events.slice(2, -1)], [[["direct", 1], ["aside", 1]], [["text", "old"], ["text", "slip"], ["withdrawn", 1]]]);
+    });
+
+    for (const kind of ["task", "timer", ...(language === "python" ? ["thread"] : [])]) {
+      test(`a visitor that a ${kind} refuses receives no old event, and an admitted one does`, async () => {
+        await send(text("secret", kind));
+        const [join, check] = [["join", kind], (/** @type {unknown[][]} */ ...steps) => [kind, 800, steps]];
+        const refusal = check(["leave", kind], ["join", "exit"], text({ sentinel: kind }, "exit"));
+        const visit = async (/** @type {unknown[][]} */ steps) => Page.open(one).then((page) => page.do(...steps).then(() => page));
+        const refused = await Promise.all([visit([join, refusal]), visit([refusal, join]), visit([["sleep", 20], join, refusal]), Page.open(one, [join, refusal])]);
+        const admitted = await visit([join, check()]);
+        await admitted.until(() => admitted.texts.length > 0);
+        for (const page of refused) await page.until(() => page.events.length > 0);
+        assert.deepEqual([admitted, ...refused].map((page) => page.texts), [["secret"], [], [], [], []]);
+      });
+    }
+
+    test("a task that outlasts its handler by far does not cost the replay", async () => {
+      await send(text("old", "endless"));
+      const page = await Page.open(one);
+      await page.do(["join", "endless"], ["task", 60_000, []]);
+      assert.deepEqual(await page.shown("endless"), ["old"]);
     });
 
     test("only a join that makes the socket a member for good has a replay", async () => {
@@ -75,14 +107,20 @@ for (const language of LANGUAGES) {
     test("events with a narrower audience than the room are only delivered, and each reason is logged once", async () => {
       const [member, a, b] = await Promise.all([Page.open(one, [["join", "narrow"]]), Page.open(one), Page.open(one)]);
       await member.shown("narrow");
-      // Python's skip_sid ignores a name that cannot be an id.
-      const excepted = [language === "node" ? "staff" : "twenty-letters-room0", "twenty-letters-room1", [a.socket.id, b.socket.id]];
+      const excepted = [a.socket.id, "twenty-letters-room1", [a.socket.id, b.socket.id]];
       const steps = [text(0, member.socket.id), text(1, ["narrow", "wide"]), ...excepted.map((except, n) => text(2 + n, "narrow", except))];
       await send(...steps, ...steps);
       assert.deepEqual(await member.shown("narrow"), [...range(5), ...range(5)]);
       assert.deepEqual(await (await Page.open(one, [["join", "narrow"]])).shown("narrow"), []);
       const reasons = [...one.program.output.matchAll(/"text" is delivered but not stored for replay when it (.*)/g)].map(([, why]) => why);
-      assert.deepEqual(reasons, ["is sent to one socket", "is sent to several rooms", "excepts a room, or more than one socket"]);
+      assert.deepEqual(reasons, ["is sent to one socket", "is sent to several rooms", "excepts more than its sender"]);
+    });
+
+    test("an exception that looks like an id names a room only in Node.js", async () => {
+      const member = await Page.open(one, [["join", "lookalike"], ["join", "twenty-letters-room2"]]);
+      await member.shown("lookalike");
+      await send(text("skipped", "lookalike", "twenty-letters-room2"));
+      assert.deepEqual(await member.shown("lookalike"), language === "node" ? [] : ["skipped"]);
     });
 
     test("a room of workers.history has no replay", async () => {
@@ -100,8 +138,10 @@ for (const language of LANGUAGES) {
         await page.reconnect(one);
         assert.deepEqual([await page.shown("back"), await page.do(["auth"]), page.socket.recovered], [["old"], auth, false]);
       }
-      // The joins of the first five seconds count as those that restore the page's rooms.
-      await pause(5100);
+      // The handlers that begin in the first five seconds count as those that restore the page's rooms.
+      await pause(2500);
+      await page.do(["leave", "back"], ["sleep", 2700], ["join", "back"]);
+      assert.deepEqual(await page.shown("back"), ["old"]);
       await page.do(["join", "later"]);
       assert.deepEqual(await page.shown("later"), ["old", "elsewhere"]);
     });
@@ -133,7 +173,7 @@ for (const language of LANGUAGES) {
       await page.reconnect(recovering, () => writer.do(text("missed", "kept"), text("news")));
       assert.deepEqual([await page.shown("kept"), page.socket.recovered], [["old", "missed", "news"], true]);
 
-      page.socket.emit("do", [["join", "held"], text("withheld", "held"), ["emit", "overtaking", 1, "held", null], ["sleep", 2000]]);
+      page.socket.emit("do", [["join", "held"], text("withheld", "held"), ["emit", "overtaking", 1, "kept", null], ["sleep", 2000]]);
       await page.until(() => page.events.some(([name]) => name === "overtaking"));
       await page.reconnect(recovering);
       const withheld = page.socket.recovered ? ["withheld"] : [];

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
 import { pause } from "../../support/wait.mjs";
-import { Page, range, REPLAY, serviceOf, text } from "./pages.mjs";
+import { Page, range, REPLAY, serviceOf, text, toOthers } from "./pages.mjs";
 
 await isolate();
 
@@ -59,7 +59,7 @@ test("of the HTTP API's events, only the named ones without exceptions are repla
 test("an operator lists, erases and restores rooms and whole namespaces, and members stay connected", async (t) => {
   const one = await single(t).add();
   const [page, other] = [await Page.open(one, [["join", "a"]]), await Page.open(one, undefined, { namespace: "/other" })];
-  await page.do(text(1, "a"), text(2, "a"), text(3, "b"), text(4, null, page.socket.id));
+  await page.do(text(1, "a"), text(2, "a"), text(3, "b"), toOthers(4));
   await other.do(text(5, "a"), text(6));
   const all = ["/  1", "/ a 2", "/ b 1", "/other  1", "/other a 1"];
   assert.deepEqual(await listed(one), all);

@@ -12,6 +12,9 @@ export const beside = (path) => fileURLToPath(new URL(path, import.meta.url));
 /** The step that broadcasts `text`. Without a room it goes to the whole namespace. */
 export const text = (value, room = null, except = null) => ["emit", "text", value, room, except];
 
+/** The step that broadcasts `text` to all but its sender. @param {unknown} value @param {string | null} [room] */
+export const toOthers = (value, room = null) => ["others", "text", value, room];
+
 /** The step that broadcasts `score`. @param {unknown} value @param {string | null} [room] */
 export const score = (value, room = null) => ["emit", "score", value, room, null];
 

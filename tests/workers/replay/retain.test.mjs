@@ -44,6 +44,35 @@ describe("retained events", { concurrency: true }, () => {
         assert.deepEqual([atAck, page.events], [[["clock", 2]], [["clock", 2], ["score", "0:0"]]]);
       });
 
+      await t.test("an event for several rooms, for all but its sender, or a volatile one is the new value", async () => {
+        const ways = { several: score("new", ["several", "second"]), others: ["others", "score", "new", "others"], ...(language === "node" && { volatile: ["volatile", "score", "new", "volatile"] }) };
+        const rooms = [...Object.keys(ways), "second"];
+        await writer.do(...rooms.map((room) => score("old", room)), ...Object.values(ways), score("direct", writer.socket.id));
+        assert.deepEqual(await Promise.all(rooms.map((room) => valuesOf(one, room))), rooms.map(() => ["new"]));
+      });
+
+      await t.test("any other event of that name removes the value, until the next one", async () => {
+        const user = (await Page.open(one)).socket.id;
+        const ways = { user: ["emit", "score", "new", "user", user], acks: ["withAck", "score", "new", "acks"], local: ["local", "score", "new", "local"], large: ["large", "large", "score"] };
+        const rooms = Object.keys(ways);
+        await writer.do(...rooms.map((room) => score("old", room)), ["sleep", 100], ...Object.values(ways));
+        assert.deepEqual(await Promise.all(rooms.map((room) => valuesOf(one, room))), rooms.map(() => []));
+        await writer.do(...rooms.map((room) => score("next", room)));
+        assert.deepEqual(await Promise.all(rooms.map((room) => valuesOf(one, room))), rooms.map(() => ["next"]));
+      });
+
+      await t.test("the values of several rooms arrive oldest first, each event once, and a live one stays the last", async () => {
+        const rooms = range(8).map((n) => `table ${(n * 5) % 8}`);
+        await writer.do(...rooms.map((room, n) => score(n, room)), score("both", ["left", "right"]));
+        const joins = [...rooms.toSorted(), "left", "right"].map((room) => ["join", room]);
+        const [page, other] = [await Page.open(one, joins), await Page.open(one)];
+        await page.until(() => page.events.length >= 9);
+        assert.deepEqual(page.events.map(([, value]) => value), [...range(8), "both"]);
+        await other.do(["join", "left"], ["join", "hand"], score("live", "hand"));
+        await other.until(() => other.events.length >= 3);
+        assert.deepEqual(other.events.map(([, value]) => value), ["live", "both", "live"]);
+      });
+
       await t.test("a visitor that a slow handler refuses receives no value", async () => {
         await writer.do(score("secret", "closed"), score("public", "open"));
         const page = await Page.open(one);

@@ -6,7 +6,7 @@ import { isolate } from "../../support/machines.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
 import { LANGUAGES } from "../../support/service/service.mjs";
 import { pause } from "../../support/wait.mjs";
-import { Page, REPLAY, serviceOf, text } from "./pages.mjs";
+import { Page, REPLAY, serviceOf, text, toOthers } from "./pages.mjs";
 
 await isolate();
 
@@ -53,13 +53,13 @@ describe("returning pages", { concurrency: true }, () => {
         await writer.do(text("old", "chat"));
         const page = await phone(one, []);
         const tokens = () => page.events.filter(([name]) => name === "starling:token").length;
-        await page.do(["join", "chat"], text("early", "chat", page.socket.id));
+        await page.do(["join", "chat"], toOthers("early", "chat"));
         for (const count of [1, 2]) {
           await page.until(() => tokens() === count);
           await page.reconnect(one, () => writer.do(text(count, "chat")));
           await page.do(["join", "chat"]);
           await page.until(() => page.texts.includes(count));
-          await page.do(text("own", "chat", page.socket.id));
+          await page.do(toOthers("own", "chat"));
         }
         assert.deepEqual(page.texts, ["old", 1, 2]);
       });

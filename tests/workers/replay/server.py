@@ -3,12 +3,14 @@
 import asyncio
 import dataclasses
 import os
+import threading
 
 import socketio
 import uvicorn
 
 sio = socketio.AsyncServer(async_mode="asgi")
 handles = []
+tasks: list[asyncio.Task[object]] = []
 
 
 class Steps(socketio.AsyncNamespace):
@@ -22,6 +24,19 @@ class Steps(socketio.AsyncNamespace):
             result = await self.run(sid, step)
         return result
 
+    def begin(self, kind: str, seconds: float, sid: str, steps: list[object]) -> None:
+        loop = asyncio.get_running_loop()
+
+        def run(delay: float = 0) -> None:
+            tasks.append(loop.create_task(self.on_do(sid, [["sleep", delay * 1000], *steps])))
+
+        if kind == "task":
+            run(seconds)
+        elif kind == "timer":
+            loop.call_later(seconds, run)
+        else:
+            threading.Timer(seconds, loop.call_soon_threadsafe, [run]).start()
+
     async def run(self, sid, step):
         match step:
             case "join", room:
@@ -32,8 +47,16 @@ class Steps(socketio.AsyncNamespace):
                 await self.close_room(room)
             case "emit", event, value, to, skipped:
                 await self.emit(event, value, to=to, skip_sid=skipped)
-            case "large", to:
-                await self.emit("large", "x" * 1_200_000, to=to)
+            case "others", event, value, to:
+                await self.emit(event, value, to=to, skip_sid=sid)
+            case "local", event, value, to:
+                await self.emit(event, value, to=to, ignore_queue=True)
+            case "withAck", event, value, to:
+                await self.emit(event, value, to=to, callback=lambda *_: None)
+            case ("task" | "timer" | "thread") as kind, ms, steps:
+                self.begin(kind, ms / 1000, sid, steps)
+            case "large", to, *event:
+                await self.emit(*event or ["large"], "x" * 1_200_000, to=to)
             case "sleep", ms:
                 await asyncio.sleep(ms / 1000)
             case ("disconnect",):

@@ -5,8 +5,27 @@ import timers from "node:timers";
 import promises from "node:timers/promises";
 
 export { performance } from "node:perf_hooks";
-export const { clearImmediate, clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } = timers;
+export const { clearImmediate, clearInterval, clearTimeout, setImmediate } = timers;
+export const [setInterval, setTimeout] = [own(timers.setInterval), own(timers.setTimeout)];
 export const { setImmediate: nextTurn, setTimeout: sleep } = promises;
+
+let isCreating = false;
+
+/** Whether the timer that is being created is one of this package. */
+export function isOwnTimer(): boolean {
+  return isCreating;
+}
+
+function own<Create extends (...args: never[]) => NodeJS.Timeout>(create: Create): Create {
+  return ((...args) => {
+    isCreating = true;
+    try {
+      return create(...args);
+    } finally {
+      isCreating = false;
+    }
+  }) as Create;
+}
 
 /** As `queueMicrotask`, which is faked too. */
 export function soon(callback: () => unknown): void {

@@ -14,6 +14,7 @@ import { bindEngine } from "./engine/bind.js";
 import { restoreCaller } from "./engine/caller.js";
 import { Connection, connectionOf } from "./engine/connection.js";
 import { Engine } from "./engine/engine.js";
+import { observeHandlers } from "./engine/late_joins.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
 import { requireMembers } from "./hosts/members.js";
@@ -291,6 +292,7 @@ export class Worker implements Starling {
         this.#sessions.held.addLink(link);
         this.#settings = settings;
         this.#broadcaster.rules.set(link.name, settings);
+        if (settings.replay.events.length + settings.replay.retain.length > 0) observeHandlers();
         this.#migration.active = Boolean(settings.redis);
         this.#compareSettings();
       },

@@ -58,6 +58,7 @@ const RULES: &[Rule] = &[
             "tests/workers/presence/statuses_outages",
             "tests/workers/replay/retain_deploys",
             "tests/workers/replay/returns",
+            "tests/workers/replay/values_in_faults",
             "tests/workers/routing/routing",
             "tests/workers/scaling/moves",
             "tests/workers/scaling/waits",

@@ -129,6 +129,8 @@ impl Hub {
             Some((index, (place.after + 1 + index as u64, storing::stored(&self.context, command)?.clone(), *bytes)))
         });
         let (stored, messages): (Vec<_>, Vec<_>) = to_store.unzip();
+        let retained = operations.iter().filter_map(|(command, _)| storing::retained(&self.context, command).cloned());
+        let retained = Vec::from_iter(retained);
         let (count, header) = (stored.len(), Header { stored, origin, ..Header::new(Some(id), place) });
         let at_peers = self.forward(&header, &frames);
         if earlier.is_none() {
@@ -139,8 +141,8 @@ impl Hub {
         let enough = if changes_rooms { at_peers.len() } else { at_peers.len() / 2 };
         let here = self.apply(header, operations, earlier.is_none());
         let ((submit, start), (outcomes, mut replies)) = (oneshot::channel(), mpsc::unbounded_channel());
-        if count > 0 {
-            self.feed(place.feed).store(Job { messages, start, outcomes });
+        if count > 0 || !retained.is_empty() {
+            self.feed(place.feed).store(Job { messages, retained, start, outcomes });
         }
         // Returning early drops `done`, and the emitter sends the batch again.
         self.tasks.spawn(async move {

@@ -18,6 +18,7 @@ use crate::{
     worker::{
         command::{Broadcast, Command, Publish},
         link::Link,
+        retained,
     },
 };
 
@@ -25,6 +26,8 @@ use crate::{
 pub(super) struct Job {
     /// Each with its position and the size of its frame.
     pub(super) messages: Vec<(u64, Broadcast, usize)>,
+    /// The other broadcasts that `replay.retain` names.
+    pub(super) retained: Vec<Broadcast>,
     /// Receives a value when the messages may be submitted, or closes if they must not be.
     pub(super) start: oneshot::Receiver<()>,
     /// Receives the outcome of each message: `None`, or why it was not stored.
@@ -36,6 +39,13 @@ pub(super) fn stored<'a>(context: &Context, command: &'a Command) -> Option<&'a 
     let Command::Broadcast(broadcast @ Broadcast { volatile: false, target, .. }) = command else { return None };
     let has_history = matches!(&target.rooms[..], [room] if context.settings().config.workers.has_history(room));
     (has_history || replayed::is_stored(context, broadcast)).then_some(broadcast)
+}
+
+/// The broadcast of a command, if it changes the values of its rooms although it is not [`stored`].
+pub(super) fn retained<'a>(context: &Context, command: &'a Command) -> Option<&'a Broadcast> {
+    let Command::Broadcast(broadcast) = command else { return None };
+    retained::index_of(&context.settings().config.replay, broadcast.packet.frames())?;
+    stored(context, command).is_none().then_some(broadcast)
 }
 
 /// Converts a broadcast to a history room into the marker of its message.
@@ -54,12 +64,15 @@ pub(super) async fn run(context: &Context, link: &Arc<Link>, jobs: &mut mpsc::Un
     let waiting = || waiting.lock();
     let submit = async {
         let (mut dispatcher, mut request) = (Dispatcher::for_emitters(context, link.clone()), 0_u32);
-        while let Some(Job { messages, start, outcomes }) = jobs.recv().await {
+        while let Some(Job { messages, retained, start, outcomes }) = jobs.recv().await {
             if start.await.is_ok() {
                 for (position, broadcast, bytes) in messages {
                     request = request.wrapping_add(1);
                     waiting().insert(request, outcomes.clone());
                     dispatcher.dispatch_at(0, publish(broadcast, position, Some(request)), bytes).await;
+                }
+                for broadcast in retained {
+                    dispatcher.retain_emitted(&broadcast).await;
                 }
                 dispatcher.flush().await;
             }

@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Answer, History, Position, Publish, RequestId},
+    slot::{Answer, History, Position, RequestId},
     wire::message::Refusal,
 };
 use slab::Slab;
@@ -25,8 +25,9 @@ use crate::{
         handler::{Ack, Code, Refused, host::Call},
         room::{JoinOptions, RoomId, overlap::is_digest},
         socket_ref::{NO_CONNECTION, SocketRef},
-        workers::ordering::{join_waits::values::ValueRead, subscription::Subscription},
+        workers::ordering::{subscription::Subscription, value_writes::ValueRequest},
     },
+    worker::values::Write,
 };
 
 /// The maximum total weight of one connection's pending requests. A request that would exceed it is refused.
@@ -87,8 +88,8 @@ pub(super) enum Request {
     },
     /// A write of the record of a connected socket's session.
     WriteRecord,
-    /// A read of a retained event for the sockets that have joined its room, or else the write of one.
-    Value(Option<Box<ValueRead>>),
+    /// A read or a write of the log of a retained event.
+    Value(Box<ValueRequest>),
     /// A read or write of the records of this bucket of users.
     Bucket(u8),
     /// A request whose reply goes to a task as it is.
@@ -105,8 +106,8 @@ pub(super) struct PendingPublish {
     pub(super) outbound: Option<Box<Outbound>>,
     /// The copy for the webhook, sent if the message gets an offset.
     pub(super) webhook: Option<Box<PublishedMessage>>,
-    /// The copy of a retained event, stored if the publish succeeds.
-    pub(super) value: Option<Box<Publish>>,
+    /// What a retained event does to its room's value if the publish succeeds.
+    pub(super) value: Option<Box<Write>>,
 }
 
 impl PendingPublish {

@@ -30,7 +30,6 @@ use super::{
     pending::{NO_POSITION, PendingPublish, Request},
 };
 use crate::{
-    policy::value_log,
     runtime::{clock, pressure::Level},
     shard::{
         delivery::epochs,
@@ -40,9 +39,12 @@ use crate::{
         message::{HandlerMessage, Message},
         room::overlap::is_digest,
         socket_ref::{Requester, SocketRef},
-        workers::ordering::storage::value_log_of,
+        workers::{ordering::storage::value_log_of, value_writer},
     },
-    worker::PUBLISH_ID_PREFIX,
+    worker::{
+        PUBLISH_ID_PREFIX,
+        values::{Content, Stamp, Write},
+    },
 };
 
 /// Among the exceptions of a message to a socket id, marks that the room of that id receives a stored copy.
@@ -60,13 +62,14 @@ impl Gateway {
         if let Some(place) = self.env.context.locate_socket(publish.room.room()) {
             return self.publish_to_socket(socket_ref, place, publish, now);
         }
-        self.start_waiting_joins(socket_ref, &publish.room, now);
         let mut request = PendingPublish::new(&publish.room, now);
-        if value_log::parse(publish.room.room()).is_none() {
-            request.outbound = copy_for_bridge(&self.env, socket_ref, &publish);
-            request.webhook = self.webhooks.copy_message(&publish);
-            request.value = copy_for_value_log(&self.env, &publish);
+        match write_of_value(&self.env, &publish) {
+            Ok(write) => request.value = write,
+            Err(why) => return self.pending.insert_ready(socket_ref, Err(why)),
         }
+        self.start_waiting_joins(socket_ref, &publish.room, now);
+        request.outbound = copy_for_bridge(&self.env, socket_ref, &publish);
+        request.webhook = self.webhooks.copy_message(&publish);
         let ask = self.pending.insert(socket_ref, Request::Publish(request));
         self.slots.publish(publish, ask, &mut self.outgoing, now);
         ask.token
@@ -97,9 +100,8 @@ impl Gateway {
         self.tally.note_published(Requester::source(socket_ref), u64::from(result.is_ok()));
         self.tally.note_publish_reply(request.started);
         let position = epochs::public_position(&self.env, &request.room, result?);
-        if let Some(value) = request.value {
-            let ask = self.pending.insert(&Requester::Program.socket_ref(), Request::Value(None));
-            self.slots.publish(*value, ask, &mut self.outgoing, clock::now());
+        if let Some(write) = request.value {
+            value_writer::push(self, *write, None, clock::now());
         }
         if let Some(outward) = request.outbound {
             self.outgoing.send_to_bridge(*outward);
@@ -199,12 +201,16 @@ fn is_workers(env: &Env, publish: &Publish) -> bool {
     env.settings.config.workers.enabled && publish.id.starts_with(PUBLISH_ID_PREFIX)
 }
 
-/// The copy of a retained event of the HTTP API or the Redis bridge. Digests only keep the members of several rooms from
-/// receiving an event twice.
-fn copy_for_value_log(env: &Env, publish: &Publish) -> Option<Box<Publish>> {
-    let room = value_log_of(env, || publish.room.clone(), &publish.payload)?;
-    let is_for_whole_room = is_external(env, publish) && publish.except.iter().all(|name| is_digest(name));
-    is_for_whole_room.then(|| Box::new(Publish { room, except: Vec::new(), ..publish.clone() }))
+/// Stores a retained event of the HTTP API or the Redis bridge, or removes the value if the event has exceptions.
+/// Digests only keep the members of several rooms from receiving an event twice.
+fn write_of_value(env: &Env, publish: &Publish) -> Result<Option<Box<Write>>, Refused> {
+    let log = value_log_of(env, || publish.room.clone(), &publish.payload).filter(|_| !is_workers(env, publish));
+    let Some(log) = log else { return Ok(None) };
+    let content = Content { id: publish.id.clone(), except: Vec::new(), payload: publish.payload.clone() };
+    let content = publish.except.iter().all(|name| is_digest(name)).then_some(content);
+    let values = env.context.workers.values();
+    let write = values.try_write(log, Stamp { time_us: values.now_us(), event: None }, content);
+    Ok(Some(Box::new(write.ok_or(Refusal::BUSY)?)))
 }
 
 fn copy_for_bridge(env: &Env, socket_ref: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
     slot::{Answer, Publish, Want},
+    wire::message::Refusal,
 };
 use protocol::{
     engine::session::CloseReason,
@@ -19,9 +20,7 @@ use super::{
 };
 use crate::{
     formats::conn_key::ConnKey,
-    logging::log_limit::warn_limited,
-    metrics::DropReason,
-    policy::refusal::Refused,
+    policy::{refusal::Refused, value_log},
     runtime::clock,
     shard::{
         connection::clients::Clients,
@@ -35,9 +34,10 @@ use crate::{
         trace::Tracer,
         workers::{
             host::{Host, Parts},
-            ordering::{join_waits::values::ValueRead, storage::Request, subscription::Subscription},
+            ordering::{storage::Request, subscription::Subscription, value_writes::ValueRequest},
             sockets::{membership::Membership, retainer},
             state::Workers,
+            value_writer,
         },
     },
 };
@@ -106,10 +106,16 @@ impl Host for Gateway {
         self.pending.set_then(token, reply_to(request, want));
     }
 
-    fn read_value(&mut self, read: ValueRead) {
-        let log = read.log().clone();
-        let ask = self.pending.insert(&Requester::Program.socket_ref(), pending::Request::Value(Some(Box::new(read))));
-        self.slots.read_history(&log, Want::Last(1), ask, &mut self.outgoing);
+    fn read_value(&mut self, request: ValueRequest) {
+        let log = request.log().clone();
+        let ask = self.pending.insert(&Requester::Program.socket_ref(), pending::Request::Value(Box::new(request)));
+        self.slots.read_history(&log, Want::Last(value_log::SIZE), ask, &mut self.outgoing);
+    }
+
+    fn write_value(&mut self, message: Publish, now: Instant) {
+        let request = pending::Request::Value(Box::new(ValueRequest::Write(message.room.clone())));
+        let ask = self.pending.insert(&Requester::Program.socket_ref(), request);
+        self.slots.publish(message, ask, &mut self.outgoing, now);
     }
 
     fn activate_session(&mut self, socket: &SocketRef, now: Instant) {
@@ -186,13 +192,17 @@ impl Host for Gateway {
 
 impl Gateway {
     /// Handles the reply to the read of a retained event, or to its write.
-    pub(super) fn complete_value(&mut self, read: Option<Box<ValueRead>>, answer: &Answer) {
-        if let Some(read) = read {
-            let history = if let Answer::History(Ok(history)) = answer { Some(history) } else { None };
-            retainer::complete(self, &read, history, clock::now());
-        } else if let Answer::Published(Err(why)) = answer {
-            self.tally.dropped.push(DropReason::Store);
-            warn_limited!(?why, "a retained event was delivered but not stored");
+    pub(super) fn complete_value(&mut self, request: &ValueRequest, answer: &Answer) {
+        let history = if let Answer::History(Ok(history)) = answer { Some(history) } else { None };
+        match (request, history) {
+            (ValueRequest::Read(read), _) => retainer::complete(self, read, history, clock::now()),
+            (ValueRequest::Check(log), Some(history)) => value_writer::complete_check(self, log, history, clock::now()),
+            // The check is repeated.
+            (ValueRequest::Check(_), None) => {}
+            (ValueRequest::Write(log), _) => {
+                let result = if let Answer::Published(result) = answer { *result } else { Err(Refusal::Internal) };
+                value_writer::complete(self, log, result, clock::now());
+            }
         }
     }
 

@@ -23,6 +23,7 @@ use super::{
         closing::close, continuity, late_removals, membership::Membership, replayer, retainer, tracker::Tracker,
     },
     state::Workers,
+    value_writer,
 };
 use crate::{
     shard::socket_ref::SocketRef,
@@ -63,6 +64,7 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::Census(census) => handover::handle_census(self.gateway, census, self.now),
             WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
             WorkerMessage::Checked => self.gateway.workers_mut().order.handle_tick(self.now),
+            WorkerMessage::CheckValue(log) => value_writer::check(self.gateway, log),
             WorkerMessage::Overdue(link, bulks) => {
                 late_removals::handle_overdue(self.gateway, link, bulks.as_deref(), self.now);
             }
@@ -182,6 +184,9 @@ impl<'a, G: Host> Driver<'a, G> {
                 let message = storage::message(self.gateway.env(), link, &publish);
                 self.gateway.submit(request(id, share), message, self.now);
             }
+            Input::Value { write, request: waiting } => {
+                value_writer::push(self.gateway, write, waiting.map(|(id, share)| request(id, share)), self.now);
+            }
             Input::Read { request: id, namespace, room, range, share } => {
                 let page = storage::page(self.gateway.env(), &namespace, &room, &range);
                 self.gateway.read(request(id, share), page);
@@ -291,6 +296,7 @@ impl<'a, G: Host> Driver<'a, G> {
         Membership::new(self.gateway, now).retry();
         replayer::handle_tick(self.gateway, now);
         retainer::handle_tick(self.gateway, now);
+        value_writer::handle_tick(self.gateway, now);
     }
 
     fn forget_links(&mut self) {

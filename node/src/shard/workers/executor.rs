@@ -20,7 +20,7 @@ use super::{
     },
     host::{Host, Parts},
     moves::mover::Mover,
-    ordering::{operation::Step, sequencer::Release, subscription::HistoryJoin},
+    ordering::{operation::Step, sequencer::Release, storage, subscription::HistoryJoin},
     recovery::restorer::Restorer,
     sockets::{
         cancellation::cancel,
@@ -113,7 +113,9 @@ impl<G: Host> Executor<'_, G> {
             // The join has crossed a report, which decides.
             Action::AwaitReplay { room, .. }
                 if self.gateway.workers().connections.unseen().at_worker(key, &room).is_some() => {}
-            Action::AwaitReplay { room, early } => Replayer::new(self.gateway, &room, self.now).announce(key, &early),
+            Action::AwaitReplay { room, early, handler_age } => {
+                Replayer::new(self.gateway, &room, self.now).announce(key, &early, handler_age);
+            }
             Action::Settled => self.gateway.workers_mut().waits.note_settled(key, self.now),
             Action::Seen => self.gateway.workers_mut().connections.unseen_mut().confirm(key),
             Action::Drain => self.gateway.delivery().await_drain(key),
@@ -202,7 +204,7 @@ impl<G: Host> Executor<'_, G> {
         stored: Option<&Frame>,
         skip: &[ConnKey],
     ) {
-        retainer::note_broadcast(self.gateway, broadcast);
+        retainer::note_broadcast(self.gateway, broadcast, self.now);
         let Broadcast { target, volatile, position, packet } = broadcast;
         let link = self.link.id();
         let message = Message {
@@ -222,6 +224,8 @@ impl<G: Host> Executor<'_, G> {
             let selects = |_: &G, socket: &SocketRef| !excluded.contains(&socket.key) && !skip.contains(&socket.key);
             let waiting = Replayer::new(self.gateway, room, self.now).withhold(id.into(), message, selects);
             skip.extend(waiting);
+        } else {
+            replayer::hold_back(self.gateway, (target, link), message, &mut skip, self.now);
         }
         self.gateway.delivery().broadcast(target, link, message, &skip);
     }
@@ -236,7 +240,7 @@ impl<G: Host> Executor<'_, G> {
     }
 
     fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
-        retainer::note_broadcast(self.gateway, broadcast);
+        retainer::note_broadcast(self.gateway, broadcast, self.now);
         let Broadcast { target, volatile, packet, .. } = broadcast;
         let recipients = self.gateway.selector().select(target, self.link.id());
         if recipients.is_empty() {
@@ -270,7 +274,9 @@ impl<G: Host> Executor<'_, G> {
             gateway.fanout().notify_listeners(frame);
         }
         self.notify_listeners(&publish.broadcast, Some(&room));
-        self.broadcast(&publish.broadcast, Some((&room, publish.number)), frame.as_deref(), &skip.unwrap_or_default());
+        let log = storage::value_log_of(self.gateway.env(), || room.clone(), publish.broadcast.packet.frames());
+        let marker = log.is_none().then_some((&room, publish.number));
+        self.broadcast(&publish.broadcast, marker, frame.as_deref(), &skip.unwrap_or_default());
         if let Some(frame) = frame.filter(|_| publish.is_for_replay) {
             Replayer::new(self.gateway, &room, self.now).note_excepted(&frame);
         }

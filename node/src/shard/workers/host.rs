@@ -18,8 +18,7 @@ use super::{
     clients::handshakes::Handshaker,
     delivery::{Delivery, selection::Selector},
     ordering::{
-        join_waits::values::ValueRead, operation::Recipients, order::Order, storage::Request,
-        subscription::Subscription,
+        operation::Recipients, order::Order, storage::Request, subscription::Subscription, value_writes::ValueRequest,
     },
     state::Workers,
 };
@@ -68,8 +67,10 @@ pub(crate) trait Host {
     fn submit(&mut self, request: Request, message: Result<Option<Publish>, Refused>, now: Instant);
     /// Reads a page of history. The request gets its reply after this call has returned.
     fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>);
-    /// Reads the log of a value. The reply goes to `retainer::complete`, after this call has returned.
-    fn read_value(&mut self, read: ValueRead);
+    /// Reads the log of a value. The reply goes to `retainer` or `value_writer`, after this call has returned.
+    fn read_value(&mut self, request: ValueRequest);
+    /// Writes to the log of a value. The reply goes to `value_writer::complete`, after this call has returned.
+    fn write_value(&mut self, message: Publish, now: Instant);
     /// Counts a session that has become live, and schedules the renewal of its record.
     fn activate_session(&mut self, socket: &SocketRef, now: Instant);
     /// Writes a session's record if it has changed and no write is in flight.

@@ -8,6 +8,7 @@
 //! | `sequencer` | Merges the order of a history room with that of each worker |
 //! | `join_waits` | The joins that wait for old events or retained values, and the live events that wait behind them |
 //! | `newcomers` | The members of rooms whose subscription is not complete |
+//! | `value_writes` | The writes of retained values that are not committed |
 //! | `storage`, `subscription` | The requests to the owners of rooms |
 
 pub(crate) mod join_waits;
@@ -18,3 +19,4 @@ mod scheduler;
 pub(super) mod sequencer;
 pub(crate) mod storage;
 pub(crate) mod subscription;
+pub(crate) mod value_writes;

@@ -17,7 +17,13 @@ use super::{
         sessions::Sessions,
     },
     delivery::{Output, acks::GroupAcks, doubts::Doubts, interest::Interest},
-    ordering::{join_waits::JoinWaits, newcomers::Newcomers, order::Order, subscription::Retries},
+    ordering::{
+        join_waits::{JoinWaits, values::Value},
+        newcomers::Newcomers,
+        order::Order,
+        subscription::Retries,
+        value_writes::ValueWrites,
+    },
 };
 use crate::{
     config::route_by::RouteBy,
@@ -51,6 +57,7 @@ pub(crate) struct Workers {
     pub(super) doubts: Doubts,
     pub(super) newcomers: Newcomers,
     pub(super) waits: JoinWaits,
+    pub(super) value_writes: ValueWrites,
     pub(super) recent_leaves: RecentLeaves,
     enabled: bool,
     has_had_listeners: bool,
@@ -93,7 +100,8 @@ impl Workers {
             && frame.except.iter().all(|name| is_digest(name))
             && let Some(name) = retained::index_of(&env.settings.config.replay, &frame.payload)
         {
-            self.waits.note_live(&frame.room, name, |_| false);
+            let event = Value::new(name, env.context.workers.values().now_us(), frame.payload.clone(), Vec::new());
+            self.waits.note_live(&frame.room, event, |_| false, clock::now());
         }
         let may_be_withheld = self.newcomers.of(&frame.room).is_some() || self.waits.has_replays(&frame.room);
         self.enabled && self.order.take_frame(frame, may_be_withheld, clock::now)
@@ -168,6 +176,7 @@ impl Workers {
             && self.retries.is_idle()
             && self.evacuations.is_empty()
             && self.waits.is_empty()
+            && self.value_writes.is_empty()
             && self.doubts.is_empty()
             && self.balance.is_idle()
             && !self.sessions.has_unwritten()

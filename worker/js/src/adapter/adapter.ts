@@ -12,7 +12,7 @@ import type { Engine } from "../engine/engine.js";
 import { announceJoin } from "../engine/late_joins.js";
 import { forgetUntyped, isTyped, markUntyped, namesFor } from "../engine/untyped_rooms.js";
 import { type Report, StarlingError } from "../errors.js";
-import { notifyOutgoing, peerReceiverOf, writePacket } from "../hosts/socket_io.js";
+import { notifyOutgoing, peerReceiverOf, senderOf, writePacket } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, rethrow } from "../link/link.js";
 import type { Codec } from "../parser.js";
@@ -142,7 +142,7 @@ export class StarlingAdapter extends Adapter {
     const flags = flagsOf(options) | (isProcessOnly(target.rooms) ? LOCAL : 0);
     const encoded = codec.encode(packet);
     this.#notifyOutgoing(packet, options);
-    broadcaster.broadcast(target, flags, encoded, (packet.data as unknown[] | undefined)?.[0]);
+    broadcaster.broadcast(target, flags, encoded, eventOf(packet), senderOf(options.flags));
   }
 
   /**
@@ -152,7 +152,9 @@ export class StarlingAdapter extends Adapter {
    */
   deliver(packet: SocketPacket, options: BroadcastOptions, concernsSessions: boolean): void {
     packet.nsp = this.nsp.name;
-    const { cluster, codec, engine } = this.#services;
+    const { broadcaster, cluster, codec, engine } = this.#services;
+    if (broadcaster.rules.retains(eventOf(packet)))
+      broadcaster.retain(targetOf(packet.nsp, options), false, codec.encode(packet));
     const hasMembers = options.rooms.size === 0 || [...options.rooms].some((room) => this.rooms.has(room));
     const links = cluster.links.filter((link) => concernsSessions || (hasMembers && engine.has(link)));
     if (links.length === 0) return;
@@ -183,6 +185,7 @@ export class StarlingAdapter extends Adapter {
     // The callback runs in the caller's asynchronous context instead of that of a link.
     const listener = { counted: AsyncResource.bind(countClients), ack: AsyncResource.bind(ack), recipientsAt, isForOwnSockets };
     broadcaster.broadcastWithAck(target, flagsOf(options), encoded, options.flags?.timeout ?? 0, listener);
+    if (broadcaster.rules.retains(eventOf(packet))) broadcaster.retain(target, false, encoded);
   }
 
   override addSockets(options: BroadcastOptions, rooms: Room[]): void {
@@ -347,6 +350,10 @@ export class StarlingAdapter extends Adapter {
 /** The entries of the adapter's tables from which a leave of this room removes a socket. */
 function keysToLeave(socket: Socket | undefined, room: Room): Room[] {
   return (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : [...spellingsOf([room])];
+}
+
+function eventOf(packet: SocketPacket): unknown {
+  return (packet.data as unknown[] | undefined)?.[0];
 }
 
 export function adapterOf(namespace: Namespace): StarlingAdapter {

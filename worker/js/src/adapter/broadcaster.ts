@@ -51,9 +51,11 @@ export class Broadcaster {
     return this.#number;
   }
 
-  broadcast(target: Target, flags: number, packet: Packet, event?: unknown): void {
-    const { rooms } = target;
-    const isForReplay = this.rules.isForReplay(event, target);
+  /** Any exception but the `sender` stands for a user, who has another id after a reload and must not get the event. */
+  broadcast(target: Target, flags: number, packet: Packet, event?: unknown, sender?: string): void {
+    const { rooms, except } = target;
+    const isForAll = !(flags & LOCAL) && (except.length === 0 || (except.length === 1 && except[0] === sender));
+    const isForReplay = isForAll && this.rules.isForReplay(event, target);
     const isStored = flags === 0 && (isForReplay || (rooms.length === 1 && this.rules.hasHistory(rooms[0]!)));
     if (this.isIsolated) flags |= LOCAL;
     this.checkLinked();
@@ -65,6 +67,13 @@ export class Broadcaster {
     } else {
       this.#cluster.sendNumbered(frames.broadcast(target, flags, packet), rooms);
     }
+    if (!isStored && this.rules.retains(event)) this.retain(target, isForAll, packet);
+  }
+
+  /** Must follow a retained event that is no publish. It becomes the value of its rooms, or else removes theirs. */
+  retain(target: Target, isValue: boolean, packet: Packet): void {
+    const link = (this.#submitter ??= this.#chooseSubmitter());
+    if (link?.takesValues) link.send(frames.retain(target, isValue, packet));
   }
 
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {

@@ -8,13 +8,14 @@ import type { NodeSettings } from "../wire/inbound.js";
 import type { Target } from "../wire/outbound.js";
 import { matches } from "./rooms.js";
 
-/** The shape of a socket id. The node verifies that it is one. */
-const SOCKET_ID = /^[\w-]{20}$/;
+const nameOf = (event: unknown) => (typeof event === "number" ? String(event) : (event as string));
 
 export class StorageRules {
   readonly #byNode = new Map<string, Pick<NodeSettings, "history" | "replay">>();
   #history: readonly string[] = [];
   #events = new Set<string>();
+  /** Those of the events that are retained. */
+  #retained = new Set<string>();
   /** The `replay.rooms` of each node that has any. */
   #replayRooms: readonly string[][] = [];
 
@@ -50,10 +51,13 @@ export class StorageRules {
     return !this.hasHistory(room) && this.#replayRooms.every((patterns) => patterns.some((it) => matches(it, room)));
   }
 
-  isForReplay(event: unknown, { rooms, except }: Target): boolean {
-    const isNamed = this.hasReplay && this.#events.has(typeof event === "number" ? String(event) : (event as string));
-    if (!isNamed || rooms.length > 1 || except.length > 1) return false;
-    return except.every((it) => SOCKET_ID.test(it)) && this.replays(rooms[0]);
+  /** Whether an event for all members of these rooms is stored by its name. */
+  isForReplay(event: unknown, { rooms }: Target): boolean {
+    return this.hasReplay && this.#events.has(nameOf(event)) && rooms.length <= 1 && this.replays(rooms[0]);
+  }
+
+  retains(event: unknown): boolean {
+    return this.#retained.size > 0 && this.#retained.has(nameOf(event));
   }
 
   #combine(): void {
@@ -61,7 +65,8 @@ export class StorageRules {
     this.#history = [...new Set(all.flatMap(({ history }) => history))];
     const shared = (list: "events" | "retain") =>
       all[0]?.replay[list].filter((event) => all.every(({ replay }) => replay[list].includes(event))) ?? [];
-    this.#events = new Set([...shared("events"), ...shared("retain")]);
+    this.#retained = new Set(shared("retain"));
+    this.#events = new Set([...shared("events"), ...this.#retained]);
     this.#replayRooms = all.map(({ replay }) => replay.rooms).filter((patterns) => patterns.length > 0);
   }
 }

@@ -45,6 +45,8 @@ let running: Durations | undefined;
 let runningSince = 0;
 
 export class Work {
+  /** If set, it calls each listener. */
+  static around: ((work: Work, event: string, call: () => unknown) => unknown) | undefined;
   readonly #timings: Timings | undefined;
   /** The groups with unfinished work, newest first. */
   #groups = NO_GROUPS;
@@ -147,7 +149,8 @@ export class Work {
     if (running) runningSince = performance.now();
     let hasReturned = false;
     try {
-      const result = listener.apply(emitter, args);
+      const { around } = Work;
+      const result = around ? around(this, event, () => listener.apply(emitter, args)) : listener.apply(emitter, args);
       hasReturned = true;
       if (result === undefined) return;
       if (isAsyncFunction(listener)) this.#trackListener(result, event);

@@ -110,6 +110,20 @@ export function removeRawHeader(request: IncomingMessage, index: number): void {
   request.rawHeaders.splice(index, 2);
 }
 
+// Timers
+
+/** Without these, no timer of a joining handler delays a replay. */
+interface TimerInternals {
+  _destroyed?: boolean;
+  _idleTimeout?: number;
+}
+
+/** The delay of a timer, until it has been cleared or has run for the last time. */
+export function delayOf(timer: NodeJS.Timeout): number | undefined {
+  const internals = timer as TimerInternals;
+  return internals._destroyed ? undefined : internals._idleTimeout;
+}
+
 // Emitters and promises
 
 interface EmitterInternals {

@@ -125,6 +125,8 @@ export function overrideAdmission(namespace: Namespace, override: (stock: Admiss
 
 interface OperatorInternals {
   adapter: Adapter;
+  /** Without it, no broadcast with an exception is stored. */
+  flags?: object;
 }
 
 const OPERATOR_CALLS = ["emit", "allSockets", "fetchSockets", "socketsJoin", "socketsLeave", "disconnectSockets"];
@@ -181,6 +183,7 @@ interface SocketInternals {
   _onclose: SocketSteps["close"];
   run(event: unknown[], done: Done): void;
   _cleanup(): void;
+  newBroadcastOperator(): OperatorInternals;
   _onerror(error: Error): void;
   notifyOutgoingListeners(packet: object): void;
   packet(packet: object, flags?: object): void;
@@ -243,6 +246,20 @@ export function overrideSteps(prototype: Socket, steps: Partial<SocketSteps> & T
   if (steps.dispatch) internals.dispatch = steps.dispatch;
   if (steps.announce) internals.emitReserved = steps.announce;
   if (steps.close) internals._onclose = steps.close;
+}
+
+const SENDER = Symbol("sender");
+
+/** The socket whose `to`, `except` or `broadcast` has begun a broadcast with these flags. */
+export const senderOf = (flags: object | undefined) => (flags as { [SENDER]?: string } | undefined)?.[SENDER];
+
+/** Makes the broadcasts of a prototype's sockets name their sender. Each further operator copies the flags. */
+export function markSenders(prototype: Socket, base: Socket): void {
+  ofSocket(prototype).newBroadcastOperator = function (this: SocketInternals) {
+    const operator = ofSocket(base).newBroadcastOperator.call(this);
+    if (operator.flags) Reflect.set(operator.flags, SENDER, this.id);
+    return operator;
+  };
 }
 
 // Engine.IO
@@ -420,6 +437,7 @@ export async function missingInSocket(io: Server): Promise<string[]> {
     _onclose: "function",
     run: "function",
     _cleanup: "function",
+    newBroadcastOperator: "function",
     _onerror: "function",
     notifyOutgoingListeners: "function",
     packet: "function",

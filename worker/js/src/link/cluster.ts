@@ -405,6 +405,7 @@ export class Cluster {
       link.ordersRemovals = Boolean(frame.body.settings.removals);
       link.takesSeen = Boolean(frame.body.settings.seen);
       link.hasTypes = Boolean(frame.body.settings.types);
+      link.takesValues = Boolean(frame.body.settings.values);
       if (frame.body.settings.carries && !link.isCarried && !this.home) link.startCarrying();
       this.#fanout = new Fanout(this.links);
       this.#handler.welcome(link, frame.body.settings);

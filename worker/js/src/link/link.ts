@@ -68,6 +68,8 @@ export class Link {
   /** Whether the node takes SEEN, and the types of rooms. One of 0.7.0 does not. */
   takesSeen = false;
   hasTypes = false;
+  /** Whether the node takes RETAIN, and the age of a joining handler. One of 0.7.0 does not. */
+  takesValues = false;
   /** Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not. */
   ordersRemovals = false;
   /** Whether the node has started this process. */

@@ -7,6 +7,7 @@ import {
   emitError,
   hasAnyListeners,
   hasEventMiddleware,
+  markSenders,
   overrideSteps,
   runEventMiddleware,
   StockSteps,
@@ -32,6 +33,7 @@ export function hookSockets(hooks?: SessionHooks): (socket: Socket) => void {
       const base = Object.getPrototypeOf(socket) as Socket;
       prototype = Object.create(base) as Socket;
       addTracking(prototype, base);
+      markSenders(prototype, base);
       if (hooks) addLifecycle(prototype, base, hooks);
     }
     Object.setPrototypeOf(socket, prototype);

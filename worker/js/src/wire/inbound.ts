@@ -21,6 +21,8 @@ export interface NodeSettings {
   seen?: boolean;
   /** Whether the node tells the room 7 from the room "7". */
   types?: boolean;
+  /** Whether the node takes RETAIN, and the age of a joining handler. */
+  values?: boolean;
   /** Whether the node keeps operations behind the removals that have caused them. */
   removals?: boolean;
   /** Whether the node carries this worker's links to other nodes. */

@@ -156,8 +156,16 @@ export const frames = {
   },
   joinHistory: (request: number, conn: number, namespace: string, room: string, range: object) =>
     w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
-  awaitReplay: (conn: number, namespace: string, room: string) =>
-    w.begin(122).u64(conn).str(namespace).str(room).u32(0).finish(),
+  retain: (target: Target, isValue: boolean, packet: Packet) =>
+    targeted(w.begin(125), target, isValue ? FOR_REPLAY : 0)
+      .packet(packet)
+      .finish(),
+  /** `AWAIT_REPLAY`, or with the age of the joining handler `AWAIT_REPLAY_SINCE`. */
+  awaitReplay(conn: number, namespace: string, room: string, ageMs = 0) {
+    w.begin(ageMs > 0 ? 126 : 122);
+    w.u64(conn).str(namespace).str(room).u32(0);
+    return (ageMs > 0 ? w.u32(ageMs) : w).finish();
+  },
   seen: (conn: number) => w.begin(124).u64(conn).finish(),
   settled: (conn: number) => w.begin(123).u64(conn).finish(),
   read: (request: number, namespace: string, room: string, range: object) =>

@@ -249,6 +249,7 @@ class Worker:
             self._links.tick()
             self._dialing.tick()
             self.sockets.gate.tick()
+            self.sockets.late_joins.tick()
             if self._options.resume or self._options.recover:
                 self.sockets.sessions.tick(self.sockets.connections.values())
             self._links.requests.expire_acks(now)
@@ -484,6 +485,7 @@ class Worker:
     def _welcome(self, link: Link, details: Json) -> None:
         link.node, link.takes_seen = details["node"], bool(details["settings"].get("seen"))
         link.orders_removals = bool(details["settings"].get("removals"))
+        link.takes_values = bool(details["settings"].get("values"))
         self._dialing.on_welcome(link, details["settings"])
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.

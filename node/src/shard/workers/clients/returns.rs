@@ -14,10 +14,12 @@ use crate::{
     },
 };
 
-/// For so long after its admission, a returning socket's joins count as those that restore its rooms.
+/// The joins of the handlers that begin within this time of a returning socket's admission restore its rooms.
 const REJOIN_WINDOW: Duration = Duration::from_secs(5);
+/// A worker counts a handler as running for at most so long.
+const HANDLER_MAX: Duration = Duration::from_secs(10);
 /// After this time, the replays of those joins have ended.
-pub(crate) const INHERITED_FOR: Duration = REJOIN_WINDOW.saturating_add(Replay::WAIT_MAX);
+pub(crate) const INHERITED_FOR: Duration = REJOIN_WINDOW.saturating_add(HANDLER_MAX).saturating_add(Replay::WAIT_MAX);
 
 /// How much of a replay a join needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,9 +82,10 @@ impl Returns {
         positions
     }
 
-    pub(crate) fn need(&self, socket: &SocketRef, now: Instant) -> Need {
+    /// For a join by a handler that `began` at this time.
+    pub(crate) fn need(&self, socket: &SocketRef, began: Instant) -> Need {
         match self.state(socket) {
-            Some(State::Admitted { at, need }) if now < *at + REJOIN_WINDOW => *need,
+            Some(State::Admitted { at, need }) if began < *at + REJOIN_WINDOW => *need,
             Some(_) | None => Need::All,
         }
     }

@@ -48,6 +48,8 @@ enum Request {
     External { undelivered: Addressees },
     /// The reply has the node's time in microseconds, and each [`Head`].
     Heads,
+    /// The reply is the cluster's time for the stamps of values.
+    Time,
     /// The reply is an [`Extract`], or null.
     Tail { sender: String, reached: u64 },
     /// The reply is a [`Stamp`] with the last removal of each sender.
@@ -77,6 +79,7 @@ pub(crate) fn serve(context: &Context, body: &[u8], responder: Responder) {
         Ok(Request::Heads) => {
             responder.answer(json(&(clock::wall_us(), context.workers.tails().heads(clock::now()))).into());
         }
+        Ok(Request::Time) => responder.answer(json(&context.workers.values().now_us()).into()),
         Ok(Request::Tail { sender, reached }) => {
             let removals = context.workers.causes().removals(source_of(&sender));
             responder.answer(json(&context.workers.tails().extract(&sender, reached, removals)).into());
@@ -94,6 +97,12 @@ pub(crate) async fn heads(context: &Context, node: NodeId) -> Result<Vec<Head>, 
     let sent_us = clock::wall_us();
     let (peer_us, heads) = context.peer_call(KIND, &json(&Request::Heads), TIMEOUT).query(node).await?;
     context.workers.clocks().note(node, peer_us, sent_us..clock::wall_us());
+    // A node of 0.7.0 refuses the request.
+    if !context.settings().config.replay.retain.is_empty()
+        && let Ok(time_us) = context.peer_call(KIND, &json(&Request::Time), TIMEOUT).query(node).await
+    {
+        context.workers.values().note_peer_time(time_us);
+    }
     Ok(heads)
 }
 

@@ -16,7 +16,7 @@ use mesh::room::RoomKey;
 
 use self::{
     replays::{Budget, PendingReplay, RoomReplays},
-    values::{Names, RoomValues, ValueCounts},
+    values::{Found, Names, RoomValues, ValueCounts},
 };
 use crate::{
     formats::{
@@ -34,11 +34,15 @@ struct Wait {
     /// Absent until the join, which follows the worker's announcement.
     socket: Option<SocketRef>,
     began: Instant,
+    /// How long the joining handler had run by then.
+    handler_age: Duration,
     /// Absent while the socket's handlers run.
     due: Option<Instant>,
     replay: Option<PendingReplay>,
     /// The values that the socket still lacks. Absent if it waits for none.
     lacking: Option<Names>,
+    /// The values that it no longer lacks, until the connection has those of all its rooms.
+    found: Vec<Found>,
 }
 
 impl Wait {
@@ -74,14 +78,20 @@ impl JoinWaits {
 
     /// Begins the wait of a join that a worker has announced, in place of an earlier one. It begins with a replay, so
     /// that the room's events can be withheld until the join shows what the socket needs.
-    pub(crate) fn begin(&mut self, room: &RoomKey, key: ConnKey, now: Instant) {
+    pub(crate) fn begin(&mut self, room: &RoomKey, key: ConnKey, handler_age: Duration, now: Instant) {
         self.take_replay(room, key);
         self.end_values(room, key);
         let replay = Some(PendingReplay::new(&self.budget));
         let entry = self.rooms.entry(room.clone()).or_default();
-        entry.waits.insert(key, Wait { socket: None, began: now, due: None, replay, lacking: None });
+        let wait = Wait { socket: None, began: now, handler_age, due: None, replay, lacking: None, found: Vec::new() };
+        entry.waits.insert(key, wait);
         entry.replays.add();
         self.by_connection.entry(key).or_default().push(room.clone());
+    }
+
+    /// When the handler began that has made a connection's join.
+    pub(crate) fn handler_began(&self, room: &RoomKey, key: ConnKey) -> Option<Instant> {
+        self.get(room, key).and_then(|wait| wait.began.checked_sub(wait.handler_age))
     }
 
     /// Records that the handlers which were running at a connection's joins have finished.
@@ -137,7 +147,7 @@ mod tests {
         for replay_ends_first in [false, true] {
             let (mut waits, room, socket) =
                 (JoinWaits::default(), RoomKey::new("/", "a"), Requester::Program.socket_ref());
-            waits.begin(&room, socket.key, clock::now());
+            waits.begin(&room, socket.key, Duration::ZERO, clock::now());
             assert!(waits.note_join(&room, &socket, false).is_some() && waits.await_values(&room, socket.key, 1));
             for ends_replay in [replay_ends_first, !replay_ends_first] {
                 assert_eq!(waits.rooms_of(socket.key), std::slice::from_ref(&room));

@@ -232,14 +232,10 @@ impl Sequencer {
         }
     }
 
-    /// Whether the `newest` frame of a value's log is about to be replaced by a publish that this shard has delivered, or
-    /// has a marker that is still to come, with those of older events. Neither lasts longer than [`TIMEOUT`].
-    pub(crate) fn is_outdated(&mut self, log: &RoomKey, newest: &[Arc<Frame>], now: Instant) -> bool {
-        let is_recent = |frame: &Frame| Duration::from_millis(clock::wall_ms().saturating_sub(frame.time_ms)) < TIMEOUT;
-        let links = Vec::from_iter(self.publishers.keys().copied());
-        links.iter().for_each(|link| self.confirm(*link, log, newest, !newest.is_empty()));
-        links.iter().any(|link| self.is_unconfirmed(*link, log, now))
-            || newest.last().is_some_and(|frame| self.awaits_marker(frame) && is_recent(frame))
+    /// Whether a stored value has a marker that is still to come, with those of older events. That lasts no longer than
+    /// [`TIMEOUT`].
+    pub(crate) fn is_undelivered(&self, value: &Frame) -> bool {
+        self.awaits_marker(value) && Duration::from_millis(clock::wall_ms().saturating_sub(value.time_ms)) < TIMEOUT
     }
 
     /// Finds workers that wait for each other: each one's oldest marker is behind a frame of the next. If there are

@@ -104,8 +104,7 @@ pub(crate) fn message(env: &Env, link: &Link, publish: &Publish) -> Result<Optio
     let foreign = target.types.of(Part::Rooms, &target.rooms).find_map(|(name, kind)| Some(kind?.foreign_mark(name)));
     except.splice(..0, foreign.map(ByteString::from));
     Ok(Some(slot::Publish {
-        room: value_log_of(env, || publish.room_key(), publish.broadcast.packet.frames())
-            .unwrap_or_else(|| RoomKey::new(&target.namespace, &publish.room)),
+        room: RoomKey::new(&target.namespace, &publish.room),
         flags: 0,
         id: publish_id(&link.hello().id, publish.number).into(),
         from: Default::default(),

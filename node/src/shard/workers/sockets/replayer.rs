@@ -7,7 +7,7 @@
 //! replay, nothing is withheld. The worker's events wait for the probe in their order, as they do for their commit.
 //!
 //! Invariants:
-//! - No other event, socket or operation waits for a replay.
+//! - A withheld event holds back its room's later broadcasts, unless they expect acks. Nothing else waits for a replay.
 //! - No event from before the join is sent until the socket's handlers have finished.
 //! - However a wait ends, a connected socket receives its withheld events.
 
@@ -38,7 +38,7 @@ use crate::{
         socket_ref::SocketRef,
         workers::{
             clients::returns::Need,
-            delivery::{Message, unordered_source},
+            delivery::{Message, selection::audience, unordered_source},
             host::Host,
             ordering::{
                 join_waits::replays::{PendingReplay, Withheld},
@@ -46,7 +46,13 @@ use crate::{
             },
         },
     },
-    worker::{PUBLISH_ID_PREFIX, command::Change, packet::Packet, rooms::room_key},
+    worker::{
+        PUBLISH_ID_PREFIX,
+        command::{Change, Target},
+        link::LinkId,
+        packet::Packet,
+        rooms::room_key,
+    },
 };
 
 const SOCKET_ID_CHARS: usize = 20;
@@ -82,6 +88,28 @@ pub(crate) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Insta
     }
 }
 
+/// Keeps a broadcast that is not stored behind the withheld events of its rooms. Adds the waiting recipients to `skip`.
+pub(crate) fn hold_back(
+    gateway: &mut impl Host,
+    (target, sender): (&Target, LinkId),
+    message: Message<'_>,
+    skip: &mut Vec<ConnKey>,
+    now: Instant,
+) {
+    if gateway.workers().waits.is_empty() {
+        return;
+    }
+    let mut recipients = None;
+    for room in audience(target) {
+        let mut keys = Vec::from_iter(gateway.workers().waits.held_back(&room));
+        keys.retain(|key| {
+            recipients.get_or_insert_with(|| gateway.selector().select(target, sender)).contains(key)
+                && !skip.contains(key)
+        });
+        skip.extend(Replayer::new(gateway, &room, now).keep(keys, ByteString::new(), message));
+    }
+}
+
 /// Logs if a bulk operation is about to add a member without a replay. Workers also use one to restore a session's rooms.
 pub(crate) fn explain_bulk(gateway: &impl Host, socket: &SocketRef, change: &Change) {
     let (Change::Join(names), settings) = (change, &gateway.env().settings) else { return };
@@ -101,13 +129,13 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 
     /// Handles the announcement of a join. `early` are the room's events from while the socket awaited its admission.
-    pub(crate) fn announce(&mut self, key: ConnKey, early: &[Packet]) {
+    pub(crate) fn announce(&mut self, key: ConnKey, early: &[Packet], handler_age: Duration) {
         let socket = self.gateway.clients().socket_in(key, self.room.namespace());
         if socket.is_some_and(|socket| self.gateway.members().is_in(&socket, self.room.room())) {
             return;
         }
         let waits = &mut self.gateway.workers_mut().waits;
-        waits.begin(self.room, key, self.now);
+        waits.begin(self.room, key, handler_age, self.now);
         for packet in early {
             waits.withhold(self.room, &[key], ByteString::new(), Message::of(packet.frames()), self.now);
         }
@@ -118,7 +146,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         if !self.gateway.workers().waits.has_replays(self.room) {
             return;
         }
-        let need = self.gateway.workers().connections.get(socket.key).map(|it| it.returns.need(socket, self.now));
+        let began = self.gateway.workers().waits.handler_began(self.room, socket.key).unwrap_or(self.now);
+        let need = self.gateway.workers().connections.get(socket.key).map(|it| it.returns.need(socket, began));
         let waits = &mut self.gateway.workers_mut().waits;
         let Some(wait) = waits.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
         if !wait.withheld().is_empty() {
@@ -191,6 +220,11 @@ impl<'a, G: Host> Replayer<'a, G> {
         let sockets = sockets.filter(|it| gateway.members().is_in(it, self.room.room()) && selects(gateway, it));
         let mut keys = Vec::from_iter(sockets.map(|socket| socket.key));
         self.gateway.workers_mut().waits.pass(self.room, &mut keys);
+        self.keep(keys, id, message)
+    }
+
+    /// Adds an event to the waits of `keys`, and returns those. Without memory for it, the waits end instead.
+    fn keep(&mut self, keys: Vec<ConnKey>, id: ByteString, message: Message<'_>) -> Vec<ConnKey> {
         if keys.is_empty() || self.gateway.workers().waits.is_full() {
             keys.into_iter().for_each(|key| self.cancel(key, ReplayResult::Overflow));
             return Vec::new();

@@ -8,6 +8,7 @@
 //! - A value is sent only if no event of its name is known to be on its way to this shard or to the log.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -24,11 +25,21 @@ use crate::{
         workers::{
             delivery::{Message, selection::audience},
             host::Host,
-            ordering::join_waits::values::{Delivery, Read, ValueRead},
+            ordering::{
+                join_waits::values::{Delivery, Found, Read, Value, ValueRead},
+                value_writes::ValueRequest,
+            },
         },
     },
-    worker::{command::Broadcast, retained},
+    worker::{
+        command::Broadcast,
+        retained,
+        values::{self, Stamp, seen::Standing},
+    },
 };
+
+/// For so long after an event, a log without a value may be about to get it. Later it counts as erased.
+const FIRST_WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// Must follow a join that its worker has announced.
 pub(crate) fn note_join(gateway: &mut impl Host, room: &RoomKey, socket: &SocketRef) {
@@ -46,23 +57,42 @@ pub(crate) fn note_leave(gateway: &mut impl Host, room: &RoomKey, socket: &Socke
 }
 
 /// Must precede the delivery of a worker's broadcast.
-pub(crate) fn note_broadcast(gateway: &mut impl Host, Broadcast { target, packet, .. }: &Broadcast) {
+pub(crate) fn note_broadcast(gateway: &mut impl Host, Broadcast { target, packet, .. }: &Broadcast, now: Instant) {
     if gateway.workers().waits.has_values()
         && let Some(name) = retained::index_of(&gateway.env().settings.config.replay, packet.frames())
     {
-        let excluded = gateway.selector().excluded(target);
+        let (excluded, time_us) =
+            (gateway.selector().excluded(target), gateway.env().context.workers.values().now_us());
         for room in audience(target) {
-            gateway.workers_mut().waits.note_live(&room, name, |key| excluded.contains(key));
+            let event = Value::new(name, time_us, packet.frames().clone(), Vec::new());
+            gateway.workers_mut().waits.note_live(&room, event, |key| excluded.contains(key), now);
         }
     }
 }
 
-/// Ends the waits that need nothing more or have timed out, and reads the values of those that are due.
+/// Sends the values that have been read, ends the waits that need nothing more, and reads for those that are due.
 pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
-    for result in gateway.workers_mut().waits.take_ended_values(now) {
-        count(gateway, result);
-    }
+    let (deliveries, results) = gateway.workers_mut().waits.take_values(now);
+    deliveries.iter().for_each(|delivery| send(gateway, delivery));
+    results.into_iter().for_each(|result| count(gateway, result));
     read_due(gateway, now);
+}
+
+/// Sends each event once, although several rooms may have it. One that the socket has follows an older one again.
+fn send(gateway: &mut impl Host, delivery: &Delivery) {
+    // For each socket and name: the time of the last event, and whether this call has sent any.
+    let mut last = BTreeMap::new();
+    for (socket, room, Found { value, is_sent, .. }) in delivery {
+        let members = gateway.members();
+        if !members.is_in(socket, room.room()) || members.is_excluded(socket, &value.except) {
+            continue;
+        }
+        let (time_us, has_sent) = last.entry((&socket.socket, value.name)).or_insert((None, false));
+        if time_us.replace(value.time_us) != Some(value.time_us) && (*has_sent || !is_sent) {
+            *has_sent = true;
+            gateway.delivery().multicast(std::iter::once(socket.key), &socket.namespace, Message::of(&value.payload));
+        }
+    }
 }
 
 fn read_due(gateway: &mut impl Host, now: Instant) {
@@ -73,43 +103,34 @@ fn read_due(gateway: &mut impl Host, now: Instant) {
         let lacked = retained.filter(|(name, _)| names & 1 << name != 0);
         let reads =
             lacked.map(|(name, event)| ValueRead { room: room.clone(), name, log: value_log::of(&room, event) });
-        Vec::from_iter(reads).into_iter().for_each(|read| gateway.read_value(read));
+        Vec::from_iter(reads).into_iter().for_each(|read| gateway.read_value(ValueRequest::Read(read)));
     }
 }
 
 /// Handles the reply to `Host::read_value`, which is `None` if the read has failed.
 pub(crate) fn complete(gateway: &mut impl Host, read: &ValueRead, history: Option<&History>, now: Instant) {
-    let result = history.map_or(Read::Again, |history| examine(gateway, read, &history.frames, now));
-    for Delivery { socket, values, is_last } in
-        gateway.workers_mut().waits.complete_read(&read.room, read.name, result, now)
-    {
-        let is_member = gateway.members().is_in(&socket, read.room.room());
-        for value in values.iter().filter(|_| is_member) {
-            if !gateway.members().is_excluded(&socket, &value.except) {
-                gateway.delivery().multicast(
-                    std::iter::once(socket.key),
-                    &socket.namespace,
-                    Message::of(&value.payload),
-                );
-            }
-        }
-        if is_last {
-            count(gateway, if is_member { ReplayResult::Sent } else { ReplayResult::Left });
-        }
-    }
+    let result = history.map_or(Read::Again, |history| examine(gateway, read, &history.frames));
+    gateway.workers_mut().waits.complete_read(&read.room, read.name, result, now);
 }
 
-fn examine(gateway: &mut impl Host, read: &ValueRead, frames: &[Arc<Frame>], now: Instant) -> Read {
-    if gateway.workers_mut().order.sequencer_mut().is_outdated(&read.log, frames, now) {
-        return Read::Again;
-    }
-    let (config, context) = (&gateway.env().settings.config.replay, &gateway.env().context);
-    let floor = context.workers.retained_names().floor(&config.retain[read.name]);
-    let is_current = |frame: &&Arc<Frame>| {
+fn examine(gateway: &impl Host, read: &ValueRead, frames: &[Arc<Frame>]) -> Read {
+    let (config, workers) = (&gateway.env().settings.config.replay, &gateway.env().context.workers);
+    let floor = workers.retained_names().floor(&config.retain[read.name]);
+    let is_valid = |frame: &&Arc<Frame>| {
         let age = Duration::from_millis(clock::wall_ms().saturating_sub(frame.time_ms));
-        !frame.is_removed() && age <= config.ttl && floor.is_some_and(|floor| floor <= frame.time_ms)
+        !values::is_removal(frame) && age <= config.ttl && floor.is_some_and(|floor| floor <= frame.time_ms)
     };
-    Read::Final(frames.last().filter(is_current).cloned())
+    let now_us = workers.values().now_us();
+    let standing = workers.values().seen().compare(&read.log, frames, now_us);
+    match (values::newest(frames).filter(is_valid), standing) {
+        (None, Standing::Behind(last)) if now_us < last.time_us + clock::micros(FIRST_WRITE_MAX) => Read::Again,
+        (None, _) => Read::Final(None),
+        (Some(value), Standing::Current) if !gateway.workers().order.sequencer().is_undelivered(value) => {
+            let time_us = Stamp::of(value).time_us;
+            Read::Final(Some(Value::new(read.name, time_us, value.payload.clone(), value.except.clone())))
+        }
+        (Some(_), _) => Read::Again,
+    }
 }
 
 fn count(gateway: &impl Host, result: ReplayResult) {

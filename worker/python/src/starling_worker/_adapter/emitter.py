@@ -6,6 +6,7 @@ from typing import Any
 from socketio.packet import EVENT
 
 from .._link.links import Links
+from .._session.begun import current_handler
 from .._session.connection import Socket
 from .._session.late_joins import defer_event, defer_later_event
 from .._session.sockets import Sockets
@@ -34,6 +35,10 @@ def _first_call_only(callback: Callback) -> Callback:
         return first(*args)
 
     return call
+
+
+def _names(room: Any) -> list[str]:
+    return [] if room is None else [room_name(each) for each in as_list(room)]
 
 
 def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
@@ -93,7 +98,7 @@ class Emitter:
         namespace, room = namespace or "/", to or room
         # The nodes keep a session's rooms while no process has its socket.
         concerns_sessions = self._links.keeps_sessions and not is_socket_id(room)
-        if concerns_sessions or self._has_members(namespace, room):
+        if concerns_sessions or self._has_members(namespace, room) or self._links.rules.retains(event):
             self._send(event, data, namespace, room, skip_sid, callback, is_local=True, follows_moves=False)
 
     def _has_members(self, namespace: str, room: Any) -> bool:
@@ -125,14 +130,18 @@ class Emitter:
             to_own_socket = len(rooms) == 1 and self._sockets.find(rooms[0], namespace) is not None
             if to_own_socket or (is_local and (callback or not all(map(self._sockets.nodes_know, rooms)))):
                 self._write(self._members(namespace, room, skipped), payload, packet, callback)
+                if not to_own_socket and self._links.rules.retains(event):
+                    self._links.retain(Target(namespace, _names(room)), packet, is_value=False)
                 return
-            names = [] if room is None else [room_name(each) for each in rooms]
-            for_replay = not (callback or is_local) and self._links.rules.is_for_replay(event, names, skipped)
+            names = _names(room)
+            is_for_all = not (callback or is_local) and all(self._is_sender(sid, namespace) for sid in skipped)
+            for_replay = is_for_all and self._links.rules.is_for_replay(event, names)
             if self._sockets.pending():
                 skipped += self._former_members(namespace, rooms)
                 pending = self._pending_members(namespace, rooms, skipped)
-                name = names[0] if names else None
-                direct = [each for each in pending if not (for_replay and defer_event(each, name, packet))]
+                name, direct = names[0] if names else None, pending
+                if not callback and len(names) <= 1:
+                    direct = [each for each in pending if not defer_event(each, name, packet, is_stored=for_replay)]
                 self._write(direct, payload, packet, callback)
                 # A history event can reach the node after the admission of a socket that has just received it.
                 skipped += [socket.sid for socket in pending]
@@ -144,6 +153,13 @@ class Emitter:
                 self._links.send_all(outgoing.broadcast(target, outgoing.OWN_SOCKETS, packet), target.rooms)
             else:
                 self._links.broadcast(target, packet, for_replay)
+            if not for_replay and self._links.rules.retains(event):
+                self._links.retain(target, packet, is_for_all)
+
+    def _is_sender(self, sid: str, namespace: str) -> bool:
+        """Any other skipped sid stands for a user, who has another one after a reload and must not get the event."""
+        handler = current_handler.get()
+        return handler is not None and self._server.manager.sid_from_eio_sid(handler.eio_sid, namespace) == sid
 
     def _members(self, namespace: str, room: object, skipped: list[str]) -> list[Socket]:
         sids = (sid for sid, _ in self._server.manager.get_participants(namespace, room) if sid not in skipped)

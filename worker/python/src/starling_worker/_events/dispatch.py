@@ -4,6 +4,7 @@ One job runs per connection, so a slow handler does not delay other connections.
 own context, so a context variable that one of its handlers sets never reaches another client's handlers.
 """
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ from .._handshake.guards import Guards
 from .._link.keys import Keys
 from .._link.link import Link
 from .._link.links import Links
+from .._session.begun import Handler, current_handler
 from .._session.connection import Connection, Queued, Scope
 from .._session.disconnects import end_socket
 from .._session.endings import Endings
@@ -189,6 +191,8 @@ class Dispatcher:
             eviction.link.send(outgoing.evicted(eviction.request))
 
     def _drain(self, connection: Connection) -> Calls:
+        # It stands for the disconnect handlers, which can be the sender of a broadcast but make no join.
+        current_handler.set(Handler(connection.eio_sid, start=-math.inf))
         while True:
             with self._lock:
                 self._sockets.sessions.touch(connection)

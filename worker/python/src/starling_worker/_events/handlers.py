@@ -5,9 +5,9 @@ from collections.abc import Callable
 from typing import Any
 
 from .._base.loop import wait_for
+from .._session.begun import Handler, current_handler
 from .._session.connection import Connection
 from .._session.endings import Endings
-from .._session.late_joins import begin_handler, end_handler
 from .._session.sockets import Sockets
 
 # The head start of a thread. Unlike one long wait, several short ones cannot all expire while the process is paused.
@@ -31,20 +31,22 @@ class Handlers:
             return self._start(target, *args, **kwargs)
         _server, _sid, eio_sid, *_ = args
         connection = self._sockets.connections[eio_sid]
-        start = connection.last_start = begin_handler(connection)
+        call = self._sockets.late_joins.begin_handler(connection)
+        connection.last_start = call.start
         if self._server.is_asyncio_based():
-            task = self._start(self._run_task, connection, lambda: target(*args, **kwargs))
+            task = self._start(self._run_task, connection, call, lambda: target(*args, **kwargs))
             self._count(connection)
-            task.add_done_callback(lambda _: self._finish(connection, start))
+            task.add_done_callback(lambda _: self._finish(connection, call))
             return task
-        return self._start_thread(connection, start, lambda: target(*args, **kwargs))
+        return self._start_thread(connection, call, lambda: target(*args, **kwargs))
 
-    async def _run_task(self, connection: Connection, handler: Callable[[], Any]) -> None:
+    async def _run_task(self, connection: Connection, call: Handler, handler: Callable[[], Any]) -> None:
+        current_handler.set(call)
         for hold in self._sockets.gate.before_handler(connection.scope):
             await wait_for(hold)
         await handler()
 
-    def _start_thread(self, connection: Connection, start: float, handler: Callable[[], object]) -> Any:
+    def _start_thread(self, connection: Connection, call: Handler, handler: Callable[[], object]) -> Any:
         # Tasks and greenlets start in the order of their creation. Threads that are created in a burst do not.
         patient = connection.resumed and connection.extra_turns < _EXTRA_TURNS
         for turn in range(_RESUMED_TURNS if patient else _TURNS):
@@ -59,6 +61,7 @@ class Handlers:
             finished = connection.last_handler = threading.Event()
 
         def run() -> None:
+            current_handler.set(call)
             try:
                 for hold in self._sockets.gate.before_handler(connection.scope):
                     hold.result()
@@ -66,16 +69,16 @@ class Handlers:
             finally:
                 if finished:
                     finished.set()
-                self._finish(connection, start)
+                self._finish(connection, call)
 
         thread = self._start(run)
         # The connection's job, which is the caller, reads the count only after this call.
         self._count(connection)
         return thread
 
-    def _finish(self, connection: Connection, start: float) -> None:
+    def _finish(self, connection: Connection, call: Handler) -> None:
         with self._sockets.lock:
-            end_handler(connection, start)
+            self._sockets.late_joins.end_handler(connection, call)
             connection.handlers -= 1
             self._sockets.sessions.save_after_handlers(connection)
             self._endings.check(connection)

@@ -16,6 +16,7 @@ from .._handshake.findings import has_connect_handler
 from .._handshake.guards import Accepted, Guards
 from .._handshake.replay import Response
 from .._session import flask_session
+from .._session.begun import current_handler
 from .._session.connection import (
     Admission,
     Connection,
@@ -27,7 +28,6 @@ from .._session.disconnects import end_connection
 from .._session.endings import Endings
 from .._session.engine import AsyncEngineSocket, EngineSocket
 from .._session.faults import report_exception
-from .._session.late_joins import begin_handler, end_handler
 from .._session.sessions import is_saved
 from .._session.sockets import Sockets
 from .._wire import outgoing
@@ -144,7 +144,8 @@ class Steps:
         return partial(self._server._handle_eio_connect, connection.eio_sid, environ)
 
     def deliver(self, connection: Connection, frame: Data) -> Calls:
-        server, eio_sid, start = self._server, connection.eio_sid, begin_handler(connection)
+        server, eio_sid, call = self._server, connection.eio_sid, self._sockets.late_joins.begin_handler(connection)
+        token = current_handler.set(call)
         if connection.closing:
             pass
         elif frame.reserved_sid and not (yield from self.open_moved(connection)):
@@ -160,8 +161,9 @@ class Steps:
                 # If the server has rejected the packet, it would parse an attachment as the next packet.
                 if eio_sid in server._binary_packet:
                     yield partial(server._handle_eio_message, eio_sid, attachment)
+        current_handler.reset(token)
         with self._lock:
-            end_handler(connection, start)
+            self._sockets.late_joins.end_handler(connection, call)
             connection.link.consume(frame.cost)
 
     def connect(

@@ -59,6 +59,8 @@ class Link:
         self.takes_seen = False
         self.has_had_clients = False
         self.orders_removals = False
+        # Whether the node takes `RETAIN`, and the age of a joining handler. One of 0.7.0 does not.
+        self.takes_values = False
         """Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not."""
         self.is_to_own_node = False
         self.interest = Interest()

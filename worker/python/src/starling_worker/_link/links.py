@@ -249,6 +249,11 @@ class Links:
         else:
             self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)
 
+    def retain(self, to: Target, packet: Packet, is_value: bool) -> None:
+        """For a retained event that is no publish. It becomes the value of its rooms, or else removes theirs."""
+        if (link := self._choose_submitter()) and link.takes_values:
+            link.send(outgoing.retain(to, outgoing.FOR_REPLAY if is_value else 0, packet))
+
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck, from_all: bool = False) -> None:
         """Calls `on_ack` for the first client that acknowledges the event, or for each one."""
         self.on_ack_request()

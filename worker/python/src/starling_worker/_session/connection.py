@@ -93,7 +93,7 @@ class Socket:
     admission: Admission = Admission.PENDING
     early_rooms: list[Hashable] = field(default_factory=list)
     early_events: Sequence[tuple[str | None, Packet]] = ()
-    """The stored events from before its admission, each with its room. They follow that room's replay."""
+    """The broadcasts from before its admission that follow the replay of their room, each with that room."""
     later_events: Sequence[tuple[bool, Packet]] = ()
     """The other events since the first of those, each with whether it has an ack. They follow the admission."""
     restored_rooms: set[str] = field(default_factory=set)

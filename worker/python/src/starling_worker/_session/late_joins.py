@@ -9,27 +9,68 @@ from collections.abc import Sequence
 from .._wire import outgoing
 from .._wire.fields import Packet
 from .._wire.storage_rules import StorageRules
+from .begun import BEGUN_SECONDS, HANDLER_SECONDS, Handler, observe, recent_handler
 from .connection import Connection, Socket
 
-# A handler may run for as long as its socket is connected, so one that is older than this is not waited for.
-_HANDLER_SECONDS = 10
 # The most events and bytes that wait for one socket's admission.
 _EARLY_EVENTS = 1000
 _EARLY_BYTES = 4 << 20
 
 
-def announce_join(rules: StorageRules, socket: Socket, room: str | None) -> None:
-    """Must precede the frame that makes the socket a member. The room None stands for the namespace."""
-    connection, early = socket.connection, [packet for name, packet in socket.early_events if name == room]
-    if early or (room != socket.sid and rules.replays(room)):
-        connection.link.send(outgoing.await_replay(connection.conn, socket.namespace, room or "", early))
-        connection.last_join = time.monotonic()
-        _settle(connection)
+class LateJoins:
+    def __init__(self, rules: StorageRules) -> None:
+        self._rules = rules
+        # The connections that await `SETTLED`, each with its joining handlers and when their work stops counting.
+        self._unsettled: dict[Connection, dict[Handler, float]] = {}
+
+    def announce(self, socket: Socket, room: str | None) -> None:
+        """Must precede the frame that makes the socket a member. The room None stands for the namespace."""
+        connection, early = socket.connection, [packet for name, packet in socket.early_events if name == room]
+        if not early and (room == socket.sid or not self._rules.replays(room)):
+            return
+        link, handler, now = connection.link, recent_handler(), time.monotonic()
+        age = now - handler.start if handler and handler.eio_sid == connection.eio_sid and link.takes_values else 0
+        link.send(outgoing.await_replay(connection.conn, socket.namespace, room or "", early, int(age * 1000)))
+        connection.last_join = now
+        joiners = self._unsettled.setdefault(connection, {})
+        if handler:
+            joiners[handler] = now + BEGUN_SECONDS
+        self._settle(connection)
+
+    def begin_handler(self, connection: Connection) -> Handler:
+        """The caller makes the result the `current_handler`, and passes it to `end_handler`."""
+        if self._rules.has_replay:
+            observe()
+        handler = Handler(connection.eio_sid)
+        connection.handler_starts.append(handler.start)
+        return handler
+
+    def end_handler(self, connection: Connection, handler: Handler) -> None:
+        connection.handler_starts.remove(handler.start)
+        if connection.last_join is not None:
+            self._settle(connection)
+
+    def tick(self) -> None:
+        for connection in list(self._unsettled):
+            self._settle(connection)
+
+    def _settle(self, connection: Connection) -> None:
+        joined, now = connection.last_join or 0, time.monotonic()
+        if any(start <= joined and now - start < HANDLER_SECONDS for start in connection.handler_starts):
+            return
+        if not any(now < until and each.has_open_work() for each, until in self._unsettled[connection].items()):
+            del self._unsettled[connection]
+            connection.last_join = None
+            connection.link.send(outgoing.settled(connection.conn))
 
 
-def defer_event(socket: Socket, room: str | None, packet: Packet) -> bool:
-    """Keeps a stored event for a socket in its connect handler, to follow its replay. Returns whether it did."""
-    fits = not socket.restoring and _has_space(socket.early_events)
+def defer_event(socket: Socket, room: str | None, packet: Packet, *, is_stored: bool) -> bool:
+    """Keeps a broadcast for a socket in its connect handler, to follow its replay. Returns whether it did.
+
+    One that is not stored only has to stay behind a stored one of its room, and behind the socket's other events.
+    """
+    follows = is_stored or (not socket.later_events and any(name == room for name, _ in socket.early_events))
+    fits = follows and not socket.restoring and _has_space(socket.early_events)
     if fits:
         socket.early_events = [*socket.early_events, (room, packet)]
     return fits
@@ -45,21 +86,3 @@ def defer_later_event(socket: Socket, packet: Packet, *, has_ack: bool) -> bool:
 
 def _has_space(events: Sequence[tuple[object, Packet]]) -> bool:
     return len(events) < _EARLY_EVENTS and sum(packet.size for _, packet in events) < _EARLY_BYTES
-
-
-def begin_handler(connection: Connection) -> float:
-    """Returns the argument for `end_handler`."""
-    connection.handler_starts.append(start := time.monotonic())
-    return start
-
-
-def end_handler(connection: Connection, start: float) -> None:
-    connection.handler_starts.remove(start)
-    _settle(connection)
-
-
-def _settle(connection: Connection) -> None:
-    joined = connection.last_join
-    if joined is not None and not any(0 <= joined - start < _HANDLER_SECONDS for start in connection.handler_starts):
-        connection.last_join = None
-        connection.link.send(outgoing.settled(connection.conn))

@@ -33,7 +33,7 @@ from .._wire.history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of
 from .._wire.incoming import Membership, Reply
 from .connection import Admission, Connection, Socket, current_stand_in, released_sids
 from .gate import Gate
-from .late_joins import announce_join
+from .late_joins import LateJoins
 from .recovery import Recovery
 from .reports import Reports
 from .sessions import Sessions
@@ -46,6 +46,7 @@ class Sockets:
         self.connections: dict[str, Connection] = {}
         self.lock = lock
         self.gate = Gate(lock)
+        self.late_joins = LateJoins(links.rules)
         self.reports = Reports(links)
         self.sessions = Sessions(server, self.reports)
         self.recovery = Recovery(links, self.reports)
@@ -184,7 +185,7 @@ class Sockets:
             if socket.admission is Admission.PENDING:
                 socket.early_rooms.append(room)
             elif room is not None:
-                announce_join(self._links.rules, socket, room_name(room))
+                self.late_joins.announce(socket, room_name(room))
                 self.recovery.change_room(socket, room_name(room), joins=True)
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
@@ -381,7 +382,7 @@ class Sockets:
         flags = outgoing.RECOVERABLE if session else 0
         if not socket.restoring:
             for name in (None, *rooms):
-                announce_join(self._links.rules, socket, name)
+                self.late_joins.announce(socket, name)
         connection.link.send_change(outgoing.admit(connection.conn, socket.namespace, flags, rooms, connect))
         if socket.restoring and socket.identity is None:
             socket.identity = connection.saved_identity

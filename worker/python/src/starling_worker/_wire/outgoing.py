@@ -138,8 +138,14 @@ def join_history(request: int, conn: int, namespace: str, room: str, query: Json
     return frame(79, u32(request), u64(conn), text(namespace), text(room), document(query))
 
 
-def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet]) -> bytes:
-    return frame(122, u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early))
+def retain(to: Target, flags: int, message: Packet) -> bytes:
+    return frame(125, target(to), u8(flags), packet(message))
+
+
+def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet], age_ms: int = 0) -> bytes:
+    """`AWAIT_REPLAY`, or with the age of the joining handler `AWAIT_REPLAY_SINCE`."""
+    fields = u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early)
+    return frame(126, *fields, u32(age_ms)) if age_ms > 0 else frame(122, *fields)
 
 
 def seen(conn: int) -> bytes:

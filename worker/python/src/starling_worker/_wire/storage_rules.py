@@ -8,7 +8,6 @@ takes the same path, and the node stores it apart.
 import re
 from collections.abc import Container, Iterable, Sequence
 
-from .convert import is_socket_id
 from .fields import Json
 
 
@@ -20,6 +19,11 @@ def _matches(patterns: list[re.Pattern[str]], room: str) -> bool:
     return any(pattern.fullmatch(room) for pattern in patterns)
 
 
+def _name(event: object) -> str:
+    # The member of a string enum equals its value, which `str` does not return.
+    return event if isinstance(event, str) else str(event)
+
+
 def _shared(replays: Sequence[Json], key: str) -> set[str]:
     return set.intersection(*(set(each[key]) for each in replays)) if replays else set()
 
@@ -29,6 +33,8 @@ class StorageRules:
         self._by_node: dict[object, Json] = {}
         self._history: list[re.Pattern[str]] = []
         self._events: set[str] = set()
+        # Those of the events that are retained.
+        self._retained: set[str] = set()
         # The `replay.rooms` of each node that has any.
         self._replay_rooms: list[list[re.Pattern[str]]] = []
 
@@ -41,6 +47,10 @@ class StorageRules:
         self._by_node = {node: settings for node, settings in self._by_node.items() if node in present}
         self._combine()
 
+    @property
+    def has_replay(self) -> bool:
+        return bool(self._events)
+
     def has_history(self, room: str) -> bool:
         return _matches(self._history, room)
 
@@ -52,15 +62,16 @@ class StorageRules:
             return not self._replay_rooms
         return not self.has_history(room) and all(_matches(patterns, room) for patterns in self._replay_rooms)
 
-    def is_for_replay(self, event: object, rooms: Sequence[str], skipped: Sequence[str]) -> bool:
-        # The member of a string enum equals its value, which `str` does not return.
-        if (event if isinstance(event, str) else str(event)) not in self._events:
-            return False
-        is_simple = len(rooms) <= 1 and len(skipped) <= 1 and all(map(is_socket_id, skipped))
-        return is_simple and self.replays(rooms[0] if rooms else None)
+    def is_for_replay(self, event: object, rooms: Sequence[str]) -> bool:
+        """Whether an event for all members of these rooms is stored by its name."""
+        return _name(event) in self._events and len(rooms) <= 1 and self.replays(rooms[0] if rooms else None)
+
+    def retains(self, event: object) -> bool:
+        return bool(self._retained) and _name(event) in self._retained
 
     def _combine(self) -> None:
         self._history = _compile({pattern for settings in self._by_node.values() for pattern in settings["history"]})
         replays = [settings["replay"] for settings in self._by_node.values()]
-        self._events = _shared(replays, "events") | _shared(replays, "retain")
+        self._retained = _shared(replays, "retain")
+        self._events = _shared(replays, "events") | self._retained
         self._replay_rooms = [_compile(each["rooms"]) for each in replays if each["rooms"]]

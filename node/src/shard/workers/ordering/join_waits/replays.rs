@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A wait has every stored event that its socket would have received since the join, in order.
+//! - Behind the first of those, it also has the room's other broadcasts.
 //! - A wait that has nothing to replay withholds nothing.
 
 use std::{
@@ -32,7 +33,7 @@ const BYTES_MAX: usize = 64 << 20;
 /// What a wait is charged for itself, its table entries and its read.
 const WAIT_BYTES: usize = 1 << 10;
 
-/// The memory that a shard's pending replays use.
+/// The memory that a shard's waits use.
 #[derive(Default)]
 pub(super) struct Budget(Rc<Cell<usize>>);
 
@@ -41,14 +42,14 @@ impl Budget {
         self.0.get()
     }
 
-    fn charge(&self, bytes: usize) -> Charge {
+    pub(super) fn charge(&self, bytes: usize) -> Charge {
         self.0.set(self.used() + bytes);
         Charge { total: self.0.clone(), bytes }
     }
 }
 
 /// A part of `BYTES_MAX`, until it is dropped.
-struct Charge {
+pub(super) struct Charge {
     total: Rc<Cell<usize>>,
     bytes: usize,
 }
@@ -64,6 +65,7 @@ pub(crate) struct Withheld {
     /// The id of its stored message, or empty.
     id: ByteString,
     frames: Bytes,
+    volatile: bool,
     position: Option<Position>,
     source: Option<(u64, u64)>,
     since: Instant,
@@ -76,7 +78,8 @@ impl Withheld {
     }
 
     pub(crate) fn message<'a>(&'a self, room: &'a RoomKey) -> Message<'a> {
-        Message { stored: self.position.map(|at| (room, at)), source: self.source, ..Message::of(&self.frames) }
+        let stored = self.position.map(|at| (room, at));
+        Message { frames: &self.frames, volatile: self.volatile, stored, source: self.source }
     }
 }
 
@@ -209,6 +212,12 @@ impl JoinWaits {
     pub(crate) fn awaiting_replay(&self, room: &RoomKey) -> impl Iterator<Item = &SocketRef> {
         let waits = self.rooms.get(room).into_iter().flat_map(|room| room.waits.values());
         waits.filter_map(Wait::joined).map(|(socket, _)| socket)
+    }
+
+    /// Those of them that have a withheld event, which the room's other broadcasts must not overtake.
+    pub(crate) fn held_back(&self, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
+        let waits = self.rooms.get(room).filter(|room| room.replays.count > 0).into_iter().flat_map(|room| &room.waits);
+        waits.filter(|(_, wait)| wait.joined().is_some_and(|(_, it)| !it.withheld.is_empty())).map(|(key, _)| *key)
     }
 
     /// Returns the replay that was announced for this join, if there is one.
@@ -352,9 +361,17 @@ impl JoinWaits {
 
     /// An event for this many waits.
     fn keep(&self, id: ByteString, message: Message<'_>, waits: usize, now: Instant) -> Withheld {
-        let Message { frames, stored, source, .. } = message;
+        let Message { frames, volatile, stored, source } = message;
         let _charge = self.budget.charge(size_of::<Withheld>() + frames.len() + waits * size_of::<Rc<Withheld>>());
-        Withheld { id, frames: frames.clone(), position: stored.map(|(_, at)| at), source, since: now, _charge }
+        Withheld {
+            id,
+            frames: frames.clone(),
+            volatile,
+            position: stored.map(|(_, at)| at),
+            source,
+            since: now,
+            _charge,
+        }
     }
 }
 
@@ -367,7 +384,7 @@ mod tests {
 
     fn joined(now: Instant) -> (JoinWaits, RoomKey, ConnKey) {
         let (mut waits, room, socket) = (JoinWaits::default(), RoomKey::new("/", "a"), Requester::Program.socket_ref());
-        waits.begin(&room, socket.key, now);
+        waits.begin(&room, socket.key, Duration::ZERO, now);
         assert!(waits.note_join(&room, &socket, false).is_some());
         (waits, room, socket.key)
     }

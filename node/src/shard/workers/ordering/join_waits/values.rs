@@ -3,21 +3,26 @@
 //! Invariants:
 //! - A wait lacks a name until its socket is sent an event of that name in the room, whether a live one or the value.
 //! - A wait gets only values whose read began after its handlers had finished.
+//! - A connection's waits end together, so that it receives the values of all its rooms oldest first.
 
 use std::{
-    sync::Arc,
+    rc::Rc,
     time::{Duration, Instant},
 };
 
-use mesh::{room::RoomKey, wire::message::Frame};
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::room::RoomKey;
 
-use super::{JoinWaits, Wait};
+use super::{JoinWaits, Wait, replays::Charge};
 use crate::{config::Replay, formats::conn_key::ConnKey, metrics::ReplayResult, shard::socket_ref::SocketRef};
 
 /// The time between two reads of a value that could not be read, or was not final.
 const RETRY: Duration = Duration::from_millis(100);
 /// For so long after a join, a value is read again. That outlasts a failover.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// For at most so long, a value waits for the others of its connection.
+const ORDER_MAX: Duration = Duration::from_secs(1);
 /// The most waits of a shard, and the number of its reads in flight from which no further room is read.
 const WAITS_MAX: usize = 1 << 17;
 const READS_MAX: usize = 256;
@@ -26,14 +31,39 @@ const READS_MAX: usize = 256;
 pub(crate) type Names = u64;
 
 impl Wait {
-    /// How the wait for values ends now, if it does.
-    fn values_result(&self, now: Instant) -> Option<ReplayResult> {
+    /// How the wait for values ends now, if it does. With `is_complete`, its connection lacks no value.
+    fn values_result(&self, is_complete: bool, now: Instant) -> Option<ReplayResult> {
         match (self.lacking?, self.due) {
-            (0, _) => Some(ReplayResult::Sent),
+            (0, _) => (is_complete || self.began + PATIENCE <= now).then_some(ReplayResult::Sent),
             (_, None) => (self.began + Replay::WAIT_MAX <= now).then_some(ReplayResult::SlowHandler),
             (_, Some(_)) => (self.began + PATIENCE <= now).then_some(ReplayResult::Unavailable),
         }
     }
+}
+
+/// An event with a retained name.
+pub(crate) struct Value {
+    /// The index in `replay.retain`.
+    pub(crate) name: usize,
+    pub(crate) time_us: u64,
+    pub(crate) payload: Bytes,
+    pub(crate) except: Vec<ByteString>,
+    _charge: Option<Charge>,
+}
+
+impl Value {
+    pub(crate) fn new(name: usize, time_us: u64, payload: Bytes, except: Vec<ByteString>) -> Value {
+        Value { name, time_us, payload, except, _charge: None }
+    }
+}
+
+/// The newest event of one name in the room of a wait.
+#[derive(Clone)]
+pub(crate) struct Found {
+    pub(crate) value: Rc<Value>,
+    /// The socket has it. It is sent again after an older value of another room.
+    pub(crate) is_sent: bool,
+    since: Instant,
 }
 
 /// The reads of a room's values.
@@ -42,7 +72,7 @@ struct Round {
     pending: Names,
     /// The names whose value is known, or known to be absent.
     resolved: Names,
-    values: Vec<(usize, Arc<Frame>)>,
+    values: Vec<Rc<Value>>,
 }
 
 /// What the waits for one room's values share.
@@ -77,25 +107,15 @@ pub(crate) struct ValueRead {
     pub(crate) log: RoomKey,
 }
 
-impl ValueRead {
-    pub(crate) fn log(&self) -> &RoomKey {
-        &self.log
-    }
-}
-
 /// The result of reading one value.
 pub(crate) enum Read {
-    Final(Option<Arc<Frame>>),
+    Final(Option<Value>),
     /// The read has failed, or a newer event is on its way.
     Again,
 }
 
-/// What one socket is to be sent, oldest first.
-pub(crate) struct Delivery {
-    pub(crate) socket: SocketRef,
-    pub(crate) values: Vec<Arc<Frame>>,
-    pub(crate) is_last: bool,
-}
+/// The values of a connection's rooms, oldest first.
+pub(crate) type Delivery = Vec<(SocketRef, RoomKey, Found)>;
 
 impl JoinWaits {
     pub(crate) fn has_values(&self) -> bool {
@@ -116,7 +136,10 @@ impl JoinWaits {
 
     /// Returns whether the connection was waiting for values.
     pub(crate) fn end_values(&mut self, room: &RoomKey, key: ConnKey) -> bool {
-        let was_waiting = self.get_mut(room, key).is_some_and(|wait| wait.lacking.take().is_some());
+        let was_waiting = self.get_mut(room, key).is_some_and(|wait| {
+            wait.found = Vec::new();
+            wait.lacking.take().is_some()
+        });
         if was_waiting {
             self.values.waits -= 1;
             self.remove_if_ended(room, key);
@@ -125,18 +148,55 @@ impl JoinWaits {
     }
 
     /// Records a live event to a room, which the connections that `is_excluded` selects do not receive.
-    pub(crate) fn note_live(&mut self, room: &RoomKey, name: usize, is_excluded: impl Fn(&ConnKey) -> bool) {
+    pub(crate) fn note_live(
+        &mut self,
+        room: &RoomKey,
+        event: Value,
+        is_excluded: impl Fn(&ConnKey) -> bool,
+        now: Instant,
+    ) {
+        let (name, is_full, value) = (event.name, self.is_full(), self.share(event));
         let waits = self.rooms.get_mut(room).into_iter().flat_map(|room| &mut room.waits);
-        let lacking = waits.filter(|(key, _)| !is_excluded(key)).filter_map(|(_, wait)| wait.lacking.as_mut());
-        lacking.for_each(|lacking| *lacking &= !(1 << name));
+        for (_, wait) in waits.filter(|(key, _)| !is_excluded(key)) {
+            let Some(lacking) = &mut wait.lacking else { continue };
+            *lacking &= !(1 << name);
+            wait.found.retain(|found| found.value.name != name);
+            wait.found.extend((!is_full).then(|| Found { value: value.clone(), is_sent: true, since: now }));
+        }
     }
 
-    /// Ends the waits for values that lack nothing or have timed out, and returns their results.
-    pub(crate) fn take_ended_values(&mut self, now: Instant) -> Vec<ReplayResult> {
-        let results = self.iter().filter_map(|(room, key, wait)| Some((room, key, wait.values_result(now)?)));
-        let ended = Vec::from_iter(results.map(|(room, key, result)| (room.clone(), key, result)));
+    /// Takes the values that are to be sent, and ends the waits that need nothing more or have timed out.
+    pub(crate) fn take_values(&mut self, now: Instant) -> (Vec<Delivery>, Vec<ReplayResult>) {
+        let (mut due, mut ended) = (Vec::new(), Vec::new());
+        for (key, rooms) in self.by_connection.iter().filter(|_| self.has_values()) {
+            let waits = rooms.iter().filter_map(|room| Some((room, self.get(room, *key)?)));
+            let is_complete = waits.clone().all(|(_, wait)| wait.lacking.is_none_or(|lacking| lacking == 0));
+            let before = ended.len();
+            let results = waits.clone().filter_map(|(room, wait)| Some((room, wait.values_result(is_complete, now)?)));
+            ended.extend(results.map(|(room, result)| (room.clone(), *key, result)));
+            let cannot_wait = ended.len() > before || self.is_full();
+            let mut unsent = waits.flat_map(|(_, wait)| &wait.found).filter(|found| !found.is_sent);
+            due.extend(unsent.any(|found| cannot_wait || found.since + ORDER_MAX <= now).then_some(*key));
+        }
+        let deliveries = due.into_iter().map(|key| self.take_found(key)).collect();
         ended.iter().for_each(|(room, key, _)| _ = self.end_values(room, *key));
-        ended.into_iter().map(|(.., result)| result).collect()
+        (deliveries, ended.into_iter().map(|(.., result)| result).collect())
+    }
+
+    fn take_found(&mut self, key: ConnKey) -> Delivery {
+        let (mut delivery, is_full) = (Delivery::new(), self.is_full());
+        for room in self.rooms_of(key) {
+            let Some(Wait { socket: Some(socket), found, .. }) = self.get_mut(&room, key) else { continue };
+            delivery.extend(found.iter().map(|found| (socket.clone(), room.clone(), found.clone())));
+            found.retain(|_| !is_full);
+            found.iter_mut().for_each(|found| found.is_sent = true);
+        }
+        delivery.sort_by_key(|(_, _, found)| (found.value.time_us, found.value.name, !found.is_sent));
+        delivery
+    }
+
+    fn share(&self, value: Value) -> Rc<Value> {
+        Rc::new(Value { _charge: Some(self.budget.charge(size_of::<Value>() + value.payload.len())), ..value })
     }
 
     /// Begins a round in the rooms that have a due wait and that `may_read` accepts. Returns the names to read in each.
@@ -157,53 +217,59 @@ impl JoinWaits {
         reads
     }
 
-    /// Takes the result of one read. After the last of its round, returns what the room's sockets are to be sent.
-    pub(crate) fn complete_read(&mut self, key: &RoomKey, name: usize, read: Read, now: Instant) -> Vec<Delivery> {
-        let Some(room) = self.rooms.get_mut(key) else { return Vec::new() };
+    /// Takes the result of one read. The last of a round passes the values to the room's waits.
+    pub(crate) fn complete_read(&mut self, key: &RoomKey, name: usize, read: Read, now: Instant) {
+        let (is_final, value) = match read {
+            Read::Final(value) => (true, value.map(|value| self.share(value))),
+            Read::Again => (false, None),
+        };
+        let Some(room) = self.rooms.get_mut(key) else { return };
         if let Some(round) = &mut room.values.round {
             round.pending &= !(1 << name);
+            round.resolved |= Names::from(is_final) << name;
+            round.values.extend(value);
             self.values.reads -= 1;
-            if let Read::Final(value) = read {
-                round.resolved |= 1 << name;
-                round.values.extend(value.map(|frame| (name, frame)));
+        }
+        let Some(Round { began, resolved, values, .. }) = room.values.round.take_if(|it| it.pending == 0) else {
+            return;
+        };
+        room.values.not_before = None;
+        for wait in room.waits.values_mut().filter(|wait| wait.is_due(began)) {
+            let Some(lacking) = &mut wait.lacking else { continue };
+            let lacked = values.iter().filter(|value| *lacking & 1 << value.name != 0);
+            wait.found.extend(lacked.map(|value| Found { value: value.clone(), is_sent: false, since: now }));
+            *lacking &= !resolved;
+            if *lacking != 0 {
+                room.values.not_before = Some(now + RETRY);
             }
         }
-        let Some(Round { began, resolved, mut values, .. }) = room.values.round.take_if(|it| it.pending == 0) else {
-            return Vec::new();
-        };
-        values.sort_by_key(|(name, frame)| (frame.time_ms, *name));
-        let deliveries = Vec::from_iter(room.waits.values_mut().filter(|wait| wait.is_due(began)).filter_map(|wait| {
-            let (socket, lacking) = (wait.socket.clone()?, wait.lacking.as_mut()?);
-            let lacked = values.iter().filter(|(name, _)| *lacking & 1 << name != 0);
-            let values = lacked.map(|(_, frame)| frame.clone()).collect();
-            *lacking &= !resolved;
-            Some(Delivery { socket, values, is_last: *lacking == 0 })
-        }));
-        room.values.not_before = deliveries.iter().any(|it| !it.is_last).then(|| now + RETRY);
-        deliveries.iter().filter(|it| it.is_last).for_each(|it| _ = self.end_values(key, it.socket.key));
         self.remove_room_if_unused(key);
-        deliveries
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{super::PAGE_DELAY, *};
-    use crate::{formats::envelope::tests::frame_of, runtime::clock, shard::socket_ref::Requester};
+    use crate::{runtime::clock, shard::socket_ref::Requester};
 
-    fn value(time_ms: u64) -> Read {
-        Read::Final(Some(Arc::new(Frame { time_ms, ..frame_of("/", 1, "1".into()) })))
+    fn event(name: usize, time_us: u64) -> Value {
+        Value::new(name, time_us, Bytes::new(), Vec::new())
     }
 
     /// Adds a join that waits for this many values, and for no replay.
     fn join(waits: &mut JoinWaits, room: &RoomKey, socket: &SocketRef, names: usize, now: Instant) {
-        waits.begin(room, socket.key, now);
+        waits.begin(room, socket.key, Duration::ZERO, now);
         assert!(waits.note_join(room, socket, false).is_some() && waits.await_values(room, socket.key, names));
         waits.take_replay(room, socket.key);
     }
 
-    fn times(deliveries: &[Delivery]) -> Vec<Vec<u64>> {
-        deliveries.iter().map(|it| it.values.iter().map(|frame| frame.time_ms).collect()).collect()
+    fn find(waits: &mut JoinWaits, room: &RoomKey, name: usize, time_us: u64, now: Instant) {
+        waits.complete_read(room, name, Read::Final(Some(event(name, time_us))), now);
+    }
+
+    /// The time of each value that is taken, and whether its socket has it.
+    fn taken(waits: &mut JoinWaits, now: Instant) -> Vec<(u64, bool)> {
+        waits.take_values(now).0.concat().iter().map(|(_, _, it)| (it.value.time_us, it.is_sent)).collect()
     }
 
     #[test]
@@ -211,23 +277,35 @@ mod tests {
         let (mut waits, room, start) = (JoinWaits::default(), RoomKey::new("/", "a"), clock::now());
         let (socket, at) = (Requester::Program.socket_ref(), |ms| start + Duration::from_millis(ms));
         join(&mut waits, &room, &socket, 4, start);
-        waits.note_live(&room, 0, |_| true);
+        waits.note_live(&room, event(0, 20), |_| true, start);
         waits.note_settled(socket.key, at(600));
         assert!(waits.begin_rounds(|_| true, at(849)).is_empty());
         assert_eq!(waits.begin_rounds(|_| true, at(850)), [(room.clone(), 0b1111)]);
-        for (name, read) in [(0, value(9)), (1, value(8)), (2, value(7))] {
-            assert!(waits.complete_read(&room, name, read, at(860)).is_empty());
-        }
-        waits.note_live(&room, 1, |_| false);
-        assert_eq!(times(&waits.complete_read(&room, 3, Read::Again, at(860))), [[7, 9]]);
-        assert!(waits.begin_rounds(|_| true, at(959)).is_empty());
+        [(0, 9), (1, 8), (2, 7)].into_iter().for_each(|(name, time)| find(&mut waits, &room, name, time, at(860)));
+        waits.complete_read(&room, 3, Read::Again, at(860));
+        waits.note_live(&room, event(1, 21), |_| false, at(860));
+        assert!(taken(&mut waits, at(959)).is_empty() && waits.begin_rounds(|_| true, at(959)).is_empty());
         assert_eq!(waits.begin_rounds(|_| true, at(960)), [(room.clone(), 0b1000)]);
-        assert_eq!(times(&waits.complete_read(&room, 3, value(1), at(970))), [[1]]);
-        assert!(
-            waits.take_ended_values(at(970)).is_empty()
-                && waits.is_empty()
-                && (waits.values.waits, waits.values.reads) == (0, 0)
-        );
+        find(&mut waits, &room, 3, 1, at(970));
+        assert_eq!(taken(&mut waits, at(970)), [(1, false), (7, false), (9, false), (21, true)]);
+        assert!(waits.is_empty() && (waits.values.waits, waits.values.reads) == (0, 0));
+    }
+
+    #[test]
+    fn a_value_waits_a_second_for_a_slower_room_and_then_follows_that_room_s_older_one_again() {
+        let (mut waits, socket, start) = (JoinWaits::default(), Requester::Program.socket_ref(), clock::now());
+        let [quick, slow] = ["quick", "slow"].map(|name| RoomKey::new("/", name));
+        [&quick, &slow].into_iter().for_each(|room| join(&mut waits, room, &socket, 1, start));
+        waits.note_settled(socket.key, start);
+        let start = start + PAGE_DELAY;
+        assert_eq!(waits.begin_rounds(|_| true, start).len(), 2);
+        find(&mut waits, &quick, 0, 9, start);
+        assert!(taken(&mut waits, start + ORDER_MAX / 2).is_empty());
+        assert_eq!(taken(&mut waits, start + ORDER_MAX), [(9, false)]);
+        assert!(taken(&mut waits, start + ORDER_MAX).is_empty());
+        find(&mut waits, &slow, 0, 8, start + ORDER_MAX);
+        assert_eq!(taken(&mut waits, start + ORDER_MAX), [(8, false), (9, true)]);
+        assert!(waits.is_empty());
     }
 
     #[test]
@@ -241,9 +319,10 @@ mod tests {
         join(&mut waits, &room, &second, 1, start);
         waits.note_settled(second.key, start);
         join(&mut waits, &room, &slow, 1, start);
-        assert_eq!(times(&waits.complete_read(&room, 0, value(1), start + 2 * PAGE_DELAY)), [[1]]);
-        assert_eq!(waits.take_ended_values(start + Replay::WAIT_MAX), [ReplayResult::SlowHandler]);
-        assert_eq!(waits.take_ended_values(start + PATIENCE), [ReplayResult::Unavailable]);
+        find(&mut waits, &room, 0, 1, start + 2 * PAGE_DELAY);
+        assert_eq!(taken(&mut waits, start + 2 * PAGE_DELAY), [(1, false)]);
+        assert_eq!(waits.take_values(start + Replay::WAIT_MAX).1, [ReplayResult::SlowHandler]);
+        assert_eq!(waits.take_values(start + PATIENCE).1, [ReplayResult::Unavailable]);
         assert!(waits.is_empty() && waits.by_connection.is_empty() && !waits.has_values());
     }
 }

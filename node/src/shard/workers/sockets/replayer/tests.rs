@@ -15,12 +15,16 @@ use crate::{
     worker::{
         replay,
         retained::{self, RetainedNames},
+        values::{self, Stamp},
     },
 };
 
 const OF_0_6_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.6.0.txt"));
 /// It also ran with `--retain score`, and `lobby` got the values 1, 2 and 3.
 const OF_0_7_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.7.0.txt"));
+
+/// It ran only with `--retain score`. `lobby` got 1, 2 and 3, and the values of `closed` and the namespace were removed.
+const WITH_STAMPS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/values-with-stamps.txt"));
 
 /// Unpacks a fixture, and returns its folder and its stored frames.
 fn open(fixture: &str) -> (TempDir, Vec<Frame>) {
@@ -59,7 +63,8 @@ fn the_value_that_release_0_7_0_has_retained_is_found_and_still_valid() {
     let (config, (dir, frames)) = (Replay { retain: vec!["score".to_owned()], ..Replay::default() }, open(OF_0_7_0));
     let log = value_log::of(&RoomKey::new("/", "lobby"), "score");
     let value = frames.iter().filter(|frame| frame.room == log).max_by_key(|frame| frame.n).unwrap();
-    assert!(value.payload.ends_with(br#"42["score",3]"#));
+    assert!(value.payload.ends_with(br#"42["score",3]"#) && !values::is_removal(value));
+    assert_eq!(Stamp::of(value).time_us, value.time_ms * 1_000);
     assert_eq!(retained::index_of(&config, &value.payload), Some(0));
 
     let start = |config: &Replay| {
@@ -69,4 +74,18 @@ fn the_value_that_release_0_7_0_has_retained_is_found_and_still_valid() {
     };
     assert_eq!(start(&config).floor("score"), Some(0));
     assert_eq!(start(&Replay::default()).known(), ["score"], "the file of the floors names it");
+}
+
+#[test]
+fn the_stamps_and_removals_of_stored_values_are_read() {
+    let (_dir, frames) = open(WITH_STAMPS);
+    let [lobby, closed, everyone] = ["lobby", "closed", ""].map(|room| {
+        let log = value_log::of(&RoomKey::new("/", room), "score");
+        // Only the stamps can restore the order.
+        let reversed = Vec::from_iter(frames.iter().rev().filter(|frame| frame.room == log).cloned().map(Arc::new));
+        assert!(reversed.len() > 1 && reversed[0].n > reversed[1].n);
+        values::newest(&reversed).unwrap().clone()
+    });
+    assert!(lobby.payload.ends_with(br#"42["score",3]"#));
+    assert!(values::is_removal(&closed) && values::is_removal(&everyone));
 }

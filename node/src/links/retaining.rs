@@ -1,0 +1,195 @@
+//! Turns the broadcasts that `replay.retain` names into writes of values.
+//!
+//! Every node records each such broadcast. One node, which the sender chooses, also stores it in each of its rooms or
+//! removes their values.
+//!
+//! Invariant: a write uses no budget of its link, so an owner that does not reply delays no command.
+
+use std::{sync::Arc, time::Duration};
+
+use bytestring::ByteString;
+use mesh::room::RoomKey;
+
+use super::{batches::Batches, budget::Budget};
+use crate::{
+    policy::{refusal::Code, value_log},
+    runtime::time::sleep,
+    shard::{context::Context, message::Message},
+    worker::{
+        batch::{Input, WorkerMessage},
+        command::{Broadcast, Publish, Start},
+        event::Event,
+        link::Link,
+        publish_id, retained,
+        room_types::Part,
+        rooms,
+        values::{Content, EventKey, PENDING_BYTES, Stamp, Write},
+    },
+};
+
+/// What a request is charged until its reply.
+const REQUEST_BYTES: usize = 64;
+/// The most sockets that a value excepts: its sender, and those that its worker has served itself.
+const EXCEPT_MAX: usize = 200;
+/// The time between two rounds of checks, and the most logs of one round.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECKS_MAX: usize = 512;
+
+/// Has the shards check the logs whose last event may never be stored. Never returns.
+pub(crate) async fn watch(context: &Context) {
+    if context.settings().config.replay.retain.is_empty() {
+        return std::future::pending().await;
+    }
+    let values = context.workers.values();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let logs = values.seen().take_doubtful(CHECKS_MAX, values.now_us());
+        for log in logs {
+            context.mailbox_of_slot(log.slot()).send(Message::Worker(WorkerMessage::CheckValue(log)));
+        }
+    }
+}
+
+/// A log that a broadcast concerns, and the mark of the members that have its room with the other type.
+struct Target {
+    log: RoomKey,
+    foreign: Option<ByteString>,
+}
+
+/// The retained events of one link.
+pub(super) struct Retaining<'a> {
+    context: &'a Context,
+    link: Arc<Link>,
+    budget: Budget,
+}
+
+impl<'a> Retaining<'a> {
+    /// Returns `None` if no name is retained.
+    pub(super) fn new(context: &'a Context, link: &Arc<Link>) -> Option<Retaining<'a>> {
+        if context.settings().config.replay.retain.is_empty() {
+            return None;
+        }
+        let (values, hello) = (context.workers.values(), link.hello());
+        if hello.position > 0 && !matches!(hello.start, Start::Continued { .. }) {
+            values.seen().note_missed(values.now_us());
+        }
+        Some(Retaining { context, link: link.clone(), budget: Budget::shared(values.free().clone(), PENDING_BYTES) })
+    }
+
+    /// Records a broadcast that is no publish. Its sender does not repeat the request to store it, and one of 0.7.0
+    /// makes none, so its logs are checked.
+    pub(super) fn note(&self, broadcast: &Broadcast) {
+        let targets = self.targets(broadcast);
+        if !targets.is_empty() {
+            self.note_event(&targets, EventKey::of_content(broadcast.packet.frames()), None);
+        }
+    }
+
+    /// Handles a `RETAIN`.
+    pub(super) async fn retain(&self, broadcast: &Broadcast, is_value: bool, batches: &mut Batches<'_>) {
+        let targets = self.targets(broadcast);
+        let stamp = self.note_event(&targets, EventKey::of_content(broadcast.packet.frames()), None);
+        for target in targets {
+            let write = self.write(target, stamp, broadcast, is_value.then(ByteString::new), batches).await;
+            batches.push_for_room(&write.log().clone(), Input::Value { write, request: None });
+        }
+    }
+
+    /// Stores an emitter's broadcast that is no publish, after this node has delivered it.
+    pub(super) async fn retain_emitted(&self, broadcast: &Broadcast, batches: &mut Batches<'_>) {
+        let id = broadcast.target.except.is_empty().then(ByteString::new);
+        for target in self.targets(broadcast) {
+            if let Some(stamp) = self.stamp_of_earlier(&target, EventKey::of_content(broadcast.packet.frames())) {
+                let write = self.write(target, stamp, broadcast, id.clone(), batches).await;
+                batches.push_for_room(&write.log().clone(), Input::Value { write, request: None });
+            }
+        }
+    }
+
+    /// Records a publish, and submits it if it requests that. Returns false if it is no room's value.
+    pub(super) async fn publish(&self, publish: &Publish, batches: &mut Batches<'_>) -> bool {
+        let (Publish { number, broadcast, .. }, hello) = (publish, self.link.hello());
+        let Some(target) = self.targets(broadcast).pop() else { return false };
+        let id = publish_id(&hello.id, *number);
+        let event = EventKey::of_publish(&id);
+        let stamp = if publish.is_marker {
+            Some(self.note_event(std::slice::from_ref(&target), event, Some(&self.link)))
+        } else if *number > hello.position || matches!(hello.start, Start::Continued { .. }) {
+            self.stamp_of_earlier(&target, event)
+        } else {
+            Some(self.new_stamp(event))
+        };
+        let Some(request) = publish.submit else { return true };
+        let Some(stamp) = stamp else {
+            self.link.send(Event::Reply(request, &serde_json::json!({})));
+            return true;
+        };
+        let write = self.write(target, stamp, broadcast, Some(id.into()), batches).await;
+        let request = if self.is_too_large(broadcast) {
+            let why = "a message larger than socketio.max_payload is not stored";
+            self.link.send_error(request, Code::TooLarge.as_str(), why);
+            None
+        } else {
+            Some((request, batches.take_share(&self.budget, REQUEST_BYTES).await))
+        };
+        batches.push_for_room(&write.log().clone(), Input::Value { write, request });
+        true
+    }
+
+    fn targets(&self, Broadcast { target, packet, .. }: &Broadcast) -> Vec<Target> {
+        let (context, settings) = (self.context, self.context.settings());
+        let Some(index) = retained::index_of(&settings.config.replay, packet.frames()) else { return Vec::new() };
+        let is_storable = |name: &str| context.names.room(name).is_ok() && context.locate_socket(name).is_none();
+        let named = target.types.of(Part::Rooms, &target.rooms).filter(|(name, _)| is_storable(name));
+        let named = named.map(|(name, kind)| (Some(name), kind.map(|kind| kind.foreign_mark(name).into())));
+        let to_target = |(name, foreign)| {
+            let room = rooms::room_or_namespace(&target.namespace, name);
+            let log = || value_log::of(&room, &settings.config.replay.retain[index]);
+            settings.policy.has_values(room.room()).then(|| Target { log: log(), foreign })
+        };
+        named.chain(target.rooms.is_empty().then_some((None, None))).filter_map(to_target).collect()
+    }
+
+    fn new_stamp(&self, event: EventKey) -> Stamp {
+        Stamp { time_us: self.context.workers.values().now_us(), event: Some(event) }
+    }
+
+    fn note_event(&self, targets: &[Target], event: EventKey, sender: Option<&Arc<Link>>) -> Stamp {
+        let mut seen = self.context.workers.values().seen();
+        let stamp = self.new_stamp(event);
+        targets.iter().for_each(|target| seen.note(&target.log, event, sender, stamp.time_us));
+        stamp
+    }
+
+    /// The stamp of an event that this node has received before, or `None` if another has followed it.
+    fn stamp_of_earlier(&self, target: &Target, event: EventKey) -> Option<Stamp> {
+        let last = self.context.workers.values().seen().last(&target.log);
+        Some(last.unwrap_or_else(|| self.new_stamp(event))).filter(|stamp| stamp.event == Some(event))
+    }
+
+    fn is_too_large(&self, broadcast: &Broadcast) -> bool {
+        broadcast.packet.frames().len() > self.context.settings().session.max_payload
+    }
+
+    /// A removal if there is no `id` for the value, or if the broadcast is not for the whole room.
+    async fn write(
+        &self,
+        Target { log, foreign }: Target,
+        stamp: Stamp,
+        broadcast: &Broadcast,
+        id: Option<ByteString>,
+        batches: &mut Batches<'_>,
+    ) -> Write {
+        let except = &broadcast.target.except;
+        let is_for_room =
+            except.len() <= EXCEPT_MAX && except.iter().all(|name| self.context.locate_socket(name).is_some());
+        let content = id.filter(|_| is_for_room && !self.is_too_large(broadcast)).map(|id| Content {
+            id,
+            // Copies, because the stored frame must not keep the link's read buffer alive.
+            except: foreign.into_iter().chain(except.iter().map(|name| ByteString::from(&**name))).collect(),
+            payload: broadcast.packet.frames().clone(),
+        });
+        let share = batches.take_share(&self.budget, Write::bytes(content.as_ref())).await;
+        Write::new(log, stamp, content, share)
+    }
+}

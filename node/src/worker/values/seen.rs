@@ -1,0 +1,190 @@
+//! The last event that this node has received for each value's log. It shows whether a log that is read is up to date.
+//!
+//! Invariant: the table has the last event of every log that has had one since `complete_since_us`.
+
+use std::sync::{Arc, Weak};
+
+use mesh::{room::RoomKey, wire::message::Frame};
+
+use super::{EventKey, Stamp, newest};
+use crate::{formats::maps::HashMap, worker::link::Link};
+
+const SECOND_US: u64 = 1_000_000;
+/// An entry stays at least this long, unless the table is full. A node has stored its write or given up by then.
+const KEPT_US: u64 = 45 * SECOND_US;
+/// The most memory of the table.
+const BYTES_MAX: usize = 8 << 20;
+/// What an entry is charged in addition to the name of its log.
+const ENTRY_BYTES: usize = 160;
+/// For so long, a stored event that has not arrived may still come, with earlier ones.
+const ARRIVAL_US: u64 = 15 * SECOND_US;
+/// The time before an entry's first check, and between two that fail.
+const CHECK_US: u64 = 2 * SECOND_US;
+
+#[derive(Debug)]
+struct Entry {
+    time_us: u64,
+    event: EventKey,
+    /// The link of a sender that has its event stored for as long as it runs.
+    sender: Weak<Link>,
+    /// Absent once the log is known to need no removal.
+    check_at_us: Option<u64>,
+}
+
+/// How a log compares with the events that this node has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Current,
+    /// The log lacks this event.
+    Behind(Stamp),
+    /// The log's newest event has not arrived.
+    Ahead,
+}
+
+/// Two generations of entries. The older one is dropped as a whole.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    recent: HashMap<RoomKey, Entry>,
+    older: HashMap<RoomKey, Entry>,
+    recent_bytes: usize,
+    older_bytes: usize,
+    recent_since_us: u64,
+    complete_since_us: u64,
+}
+
+impl Seen {
+    pub(crate) fn bytes(&self) -> usize {
+        self.recent_bytes + self.older_bytes
+    }
+
+    /// Records an event. Without a `sender`, its log is checked in any case.
+    pub(crate) fn note(&mut self, log: &RoomKey, event: EventKey, sender: Option<&Arc<Link>>, time_us: u64) {
+        if self.recent_bytes >= BYTES_MAX / 2 {
+            self.drop_older(time_us);
+        }
+        let sender = sender.map_or_default(Arc::downgrade);
+        let entry = Entry { time_us, event, sender, check_at_us: Some(time_us + CHECK_US) };
+        if self.recent.insert(log.clone(), entry).is_none() {
+            self.recent_bytes += ENTRY_BYTES + log.as_bytes().len();
+            self.older.remove(log);
+        }
+    }
+
+    /// Records that a sender's events up to now will never arrive.
+    pub(crate) fn note_missed(&mut self, now_us: u64) {
+        self.complete_since_us = now_us;
+    }
+
+    pub(crate) fn last(&self, log: &RoomKey) -> Option<Stamp> {
+        let entry = self.recent.get(log).or_else(|| self.older.get(log))?;
+        Some(Stamp { time_us: entry.time_us, event: Some(entry.event) })
+    }
+
+    /// Compares the last `frames` of a log with the table.
+    pub(crate) fn compare(&self, log: &RoomKey, frames: &[Arc<Frame>], now_us: u64) -> Standing {
+        let (stored, last) = (newest(frames).map(|frame| Stamp::of(frame)), self.last(log));
+        if let Some(last) = last {
+            // Otherwise the event has lost against a concurrent one.
+            let is_listed = |frame: &Arc<Frame>| Stamp::of(frame).event.filter(|it| it.is_unique()) == last.event;
+            if stored.is_some_and(|stored| stored.event == last.event) || frames.iter().any(is_listed) {
+                return Standing::Current;
+            }
+            if stored.is_none_or(|stored| stored.time_us <= last.time_us) {
+                return Standing::Behind(last);
+            }
+        }
+        let expected_after = self.complete_since_us.max(now_us.saturating_sub(ARRIVAL_US));
+        let is_expected = |stored: Stamp| stored.event.is_some() && stored.time_us > expected_after;
+        if stored.is_some_and(is_expected) { Standing::Ahead } else { Standing::Current }
+    }
+
+    /// Drops old entries, and returns at most `count` logs whose last event may never be stored.
+    pub(crate) fn take_doubtful(&mut self, count: usize, now_us: u64) -> Vec<RoomKey> {
+        if now_us >= self.recent_since_us + KEPT_US {
+            self.drop_older(now_us);
+        }
+        let is_doubtful = |entry: &Entry| {
+            entry.check_at_us.is_some_and(|at| at <= now_us) && entry.sender.upgrade().is_none_or(|it| it.has_ended())
+        };
+        let doubtful = self.older.iter_mut().chain(&mut self.recent).filter(|(_, entry)| is_doubtful(entry));
+        let postpone = |(log, entry): (&RoomKey, &mut Entry)| {
+            entry.check_at_us = Some(now_us + CHECK_US);
+            log.clone()
+        };
+        doubtful.take(count).map(postpone).collect()
+    }
+
+    /// Records that a log has its last event, or no value.
+    pub(crate) fn note_checked(&mut self, log: &RoomKey) {
+        if let Some(entry) = self.recent.get_mut(log).or_else(|| self.older.get_mut(log)) {
+            entry.check_at_us = None;
+        }
+    }
+
+    fn drop_older(&mut self, now_us: u64) {
+        self.complete_since_us = self.complete_since_us.max(self.recent_since_us);
+        (self.older, self.older_bytes) = (std::mem::take(&mut self.recent), std::mem::take(&mut self.recent_bytes));
+        self.recent_since_us = now_us;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::tests::{log, stored, write},
+        *,
+    };
+    use crate::metrics::WorkerLinkEnd;
+
+    fn frames(writes: &[(u64, Option<EventKey>)]) -> Vec<Arc<Frame>> {
+        writes.iter().map(|(time_us, event)| stored(&write(*time_us, *event, Some("1")), 0)).collect()
+    }
+
+    #[test]
+    fn a_log_is_behind_until_it_has_the_last_event_or_a_later_one() {
+        let [first, second] = ["a", "b"].map(EventKey::of_publish);
+        let [on, off] = [b"1", b"0"].map(|content| EventKey::of_content(content));
+        let compare = |last, writes: &[_]| {
+            let mut seen = Seen::default();
+            seen.note(&log(), last, None, 10);
+            seen.compare(&log(), &frames(writes), 20)
+        };
+        let behind = |event| Standing::Behind(Stamp { time_us: 10, event: Some(event) });
+        assert_eq!([compare(second, &[]), compare(second, &[(5, Some(first))])], [behind(second); 2]);
+        assert_eq!(compare(second, &[(5, Some(first)), (8, Some(second))]), Standing::Current);
+        assert_eq!(compare(second, &[(8, Some(first)), (5, Some(second))]), Standing::Current);
+        assert_eq!(compare(second, &[(11, None)]), Standing::Current);
+        assert_eq!(compare(on, &[(5, Some(on)), (8, Some(off))]), behind(on));
+    }
+
+    #[test]
+    fn a_log_is_ahead_for_as_long_as_its_event_can_arrive() {
+        let (mut seen, stored) = (Seen::default(), frames(&[(10, Some(EventKey::of_publish("a")))]));
+        assert_eq!(seen.compare(&log(), &stored, 9 + ARRIVAL_US), Standing::Ahead);
+        assert_eq!(seen.compare(&log(), &stored, 10 + ARRIVAL_US), Standing::Current);
+        seen.note_missed(10);
+        assert_eq!(seen.compare(&log(), &stored, 11), Standing::Current);
+    }
+
+    #[test]
+    fn a_log_is_doubtful_from_the_end_of_its_sender_until_its_check() {
+        let (mut seen, link) = (Seen::default(), Arc::new(Link::default()));
+        seen.note(&log(), EventKey::of_publish("a"), Some(&link), 0);
+        assert!(seen.take_doubtful(1, CHECK_US).is_empty());
+        link.end(WorkerLinkEnd::Replaced, "");
+        assert_eq!([1, 1, 2].map(|n| seen.take_doubtful(1, n * CHECK_US).len()), [1, 0, 1]);
+        seen.note_checked(&log());
+        assert!(seen.take_doubtful(1, 3 * CHECK_US).is_empty());
+    }
+
+    #[test]
+    fn the_table_is_bounded_and_empties() {
+        let mut seen = Seen::default();
+        for room in 0..100_000 {
+            seen.note(&RoomKey::new("/", &room.to_string()), EventKey::of_publish("a"), None, 0);
+        }
+        assert!(seen.bytes() < BYTES_MAX + 1_000 && seen.last(&RoomKey::new("/", "99999")).is_some());
+        [1, 2].into_iter().for_each(|n| _ = seen.take_doubtful(0, n * KEPT_US));
+        assert_eq!(seen.bytes(), 0);
+    }
+}

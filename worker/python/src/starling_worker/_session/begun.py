@@ -1,0 +1,110 @@
+"""The tasks, timers and threads that a handler has begun. After a join, one of them may still refuse the visitor.
+
+Invariant: nothing is observed in an application without replays.
+"""
+
+import asyncio
+import contextlib
+import functools
+import sys
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any
+
+# A handler may run for as long as its socket is connected, so one that is older than this is not waited for.
+HANDLER_SECONDS = 10
+# For so long after its join, what a handler has begun counts as its work.
+BEGUN_SECONDS = 2
+# From this number on, a handler's oldest records give way to new ones.
+_BEGUN_MAX = 512
+
+
+@dataclass(eq=False, slots=True)
+class Handler:
+    """One call of the application for a connection, with everything that follows from it."""
+
+    eio_sid: str
+    start: float = field(default_factory=time.monotonic)
+    _begun: deque[Callable[[], bool]] | None = None
+
+    def note(self, is_open: Callable[[], bool]) -> None:
+        if self._begun is None:
+            self._begun = deque(maxlen=_BEGUN_MAX)
+        self._begun.append(is_open)
+
+    def has_open_work(self) -> bool:
+        return any(is_open() for is_open in list(self._begun or ()))
+
+
+current_handler: ContextVar[Handler | None] = ContextVar("starling_handler", default=None)
+
+_loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
+
+
+def observe() -> None:
+    """From now on, records what handlers begin on threads, on greenlets and on the running event loop."""
+    _observe_threads()
+    loop = asyncio._get_running_loop()
+    if loop is None or loop in _loops:
+        return
+    _loops.add(loop)
+    # A loop that is written in C may take no attributes.
+    with contextlib.suppress(AttributeError):
+        _wrap(loop, "create_task", _note_future)
+        _wrap(loop, "run_in_executor", _note_future)
+        _wrap(loop, "call_later", lambda handler, timer, _: _note_timer(handler, timer, loop))
+        _wrap(loop, "call_at", lambda handler, timer, _: _note_timer(handler, timer, loop))
+
+
+@functools.cache
+def _observe_threads() -> None:
+    _wrap(threading.Thread, "start", lambda handler, _, args: _note_thread(handler, args[0]))
+    if gevent := sys.modules.get("gevent"):
+        gevent.Greenlet.add_spawn_callback(_note_greenlet)
+    if greenthread := sys.modules.get("eventlet.greenthread"):
+        _wrap(greenthread.GreenThread, "__init__", lambda _, __, args: _note_greenlet(args[0]))
+
+
+def _wrap(owner: object, name: str, note: Callable[[Handler, Any, tuple[Any, ...]], None]) -> None:
+    original = getattr(owner, name)
+
+    @functools.wraps(original)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        result = original(*args, **kwargs)
+        if handler := recent_handler():
+            note(handler, result, args)
+        return result
+
+    setattr(owner, name, wrapper)
+
+
+def recent_handler() -> Handler | None:
+    """A task inherits its handler, and can outlive it by far."""
+    handler = current_handler.get()
+    return handler if handler and time.monotonic() - handler.start < HANDLER_SECONDS else None
+
+
+def _note_future(handler: Handler, future: "asyncio.Future[object]", _: object) -> None:
+    reference = weakref.ref(future)
+    handler.note(lambda: (alive := reference()) is not None and not alive.done())
+
+
+def _note_timer(handler: Handler, timer: Any, loop: asyncio.AbstractEventLoop) -> None:
+    # uvloop returns a plain handle for a delay of zero. A timer that ends too late to matter does not count.
+    if hasattr(timer, "when") and timer.when() - loop.time() <= BEGUN_SECONDS:
+        handler.note(lambda: not timer.cancelled() and loop.time() < timer.when())
+
+
+def _note_thread(handler: Handler, thread: threading.Thread) -> None:
+    if not isinstance(thread, threading.Timer) or thread.interval <= BEGUN_SECONDS:
+        handler.note(thread.is_alive)
+
+
+def _note_greenlet(greenlet: Any) -> None:
+    if handler := recent_handler():
+        handler.note(lambda: not greenlet.dead)
