@@ -161,9 +161,10 @@ export class Deployment {
     await Promise.all([controls[slot].emitWithAck(name, { ...request, number }), ...arrivals]);
   }
 
-  /** Returns the function that ends the fault. @param {import("./outage.mjs").Fault} fault */
+  /** Returns the function that ends the fault. @param {import("./pasts.mjs").Fault} fault */
   async disturb({ kind, instance, cutAfterMs }) {
     const [machine, next] = [instance, (instance + 1) % INSTANCES].map((slot) => this.#slots[slot].instance.machine);
+    if (kind === "kill") return this.#kill(instance);
     if (kind === "pause") await machine.signal("STOP");
     else if (kind === "split") await machine.cutFrom(next);
     else await machine.block("udp").then(() => machine.block("tcp"));
@@ -173,6 +174,12 @@ export class Deployment {
 
   healthy() {
     return this.#service.healthy();
+  }
+
+  /** Returns the function that starts a successor. @param {number} slot */
+  async #kill(slot) {
+    await this.#service.kill(this.#slots[slot].instance);
+    return async () => void (this.#slots[slot] = await this.#admit(await this.#spawn(slot, {})));
   }
 
   /** Returns the function that ends the fault. @param {import("../../support/machines.mjs").Machine} machine @param {"pause" | "loss"} fault */

@@ -1,6 +1,6 @@
 // `cargo xtask trial programs`: compares generated programs with stock servers. One in twenty also replaces an instance.
 // Further programs have a chain of causes and effects that goes on while an instance stalls, calls that cross, or
-// removals during a cut or a long pause.
+// removals during a cut or a long pause. The last ones have late pages under `--replay` and `--retain`.
 
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -8,11 +8,12 @@ import * as fc from "fast-check";
 import { isolate } from "../../support/machines.mjs";
 import { LANGUAGES } from "../../support/service/service.mjs";
 import { Comparison } from "./comparison.mjs";
+import { Pasts } from "./pasts.mjs";
 import { below, INSTANCES, OUTAGE_LANES } from "./values.mjs";
 
 await isolate();
 
-const options = Object.fromEntries(["language", "programs", "chains", "cuts", "modes", "seed"].map((name) => [name, { type: "string" }]));
+const options = Object.fromEntries(["language", "programs", "chains", "cuts", "pasts", "modes", "seed"].map((name) => [name, { type: "string" }]));
 const { values } = parseArgs({ options });
 const [total, seed] = [Number(values.programs ?? 1000), Number(values.seed ?? randomInt(2 ** 27))];
 const [replacing, chains, cuts] = [Math.floor(total / 20), ...[values.chains, values.cuts].map((count) => Number(count ?? Math.floor(total / 2)))];
@@ -39,8 +40,32 @@ async function compare(language, comparison) {
   console.log(`${language}: during a split, the third instance's events took ${median} ms in the median, and at most ${longest} ms`);
 }
 
+/** Each fault lasts 0.4 to 7.4 s, and the first programs have none. @param {string} language */
+async function searchPasts(language) {
+  const count = Number(values.pasts ?? Math.floor(total / 2));
+  if (count === 0) return;
+  const faults = (await fc.sample(drawn, { seed, numRuns: Math.ceil(count / OUTAGE_LANES) })).map((fault, n) => {
+    const kind = [undefined, "split", "kill", "cut", "pause"][n % 5];
+    return kind && { ...fault, kind, ms: fault.ms + 400 };
+  });
+  const pasts = new Pasts(language);
+  try {
+    await pasts.start();
+    await pasts.search({ seed, count, faults });
+    const { programs, pages, whole } = pasts.totals;
+    console.log(`${language}: no wrong past in ${programs} programs during ${faults.map((it) => (it ? `${it.kind} ${it.ms} ms` : "no fault")).join(", ")}; ${whole} of ${pages} late pages got all of it`);
+  } catch (error) {
+    console.error(`FAILED: ${error.message}`);
+    process.exitCode = 1;
+  } finally {
+    await pasts.close();
+  }
+}
+
 console.log(`seed ${seed}`);
 for (const language of values.language ? [values.language] : LANGUAGES) {
+  await searchPasts(language);
+  if (total + chains + cuts === 0) continue;
   const comparison = new Comparison(language, { modes: values.modes?.split(",") });
   try {
     await comparison.start();

@@ -24,6 +24,9 @@ pub(crate) struct Options {
     /// Further programs with removals during a cut or a long pause. Fifty share each fault [default: half as many].
     #[arg(long)]
     cuts: Option<u32>,
+    /// Further programs with late pages under --replay and --retain. Fifty share each fault [default: half as many].
+    #[arg(long)]
+    pasts: Option<u32>,
     /// The modes to compare, of keep, mesh, routed and tcp [default: keep,mesh,routed].
     #[arg(long)]
     modes: Option<String>,

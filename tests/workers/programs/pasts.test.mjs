@@ -1,0 +1,26 @@
+// A few generated programs for `--replay` and `--retain`. `cargo xtask trial programs` runs many more, and longer faults.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { isolate } from "../../support/machines.mjs";
+import { LANGUAGES } from "../../support/service/service.mjs";
+import { Past, Pasts } from "./pasts.mjs";
+
+await isolate();
+
+for (const language of LANGUAGES) {
+  test(`${language}: no late page gets a wrong past, without a fault and while packets are lost`, async (t) => {
+    const pasts = new Pasts(language);
+    t.after(() => pasts.close());
+    await pasts.start();
+    await pasts.search({ seed: 1, count: 40, faults: [undefined, { kind: "split", instance: 0, ms: 1000 }] });
+  });
+}
+
+test("the oracle rejects each kind of wrong past", () => {
+  const turn = (/** @type {string} */ event, how = "plain", to = ["a"]) => ({ event, how, to });
+  const turns = [turn("line"), turn("line", "except"), turn("score"), turn("score"), turn("score", "plain", ["b"]), turn("line"), turn("note")];
+  const pastOf = (/** @type {number[]} */ read) => new Past(turns, [...turns.keys()], { rooms: ["a", "b"], joinedAfter: 5, turns: read });
+  assert.deepEqual([pastOf([0, 5, 6, 3, 4]).wrong(), pastOf([0, 5, 6, 3, 4]).missing(), pastOf([5, 4]).missing()], [undefined, [], [0, 3, 6]]);
+  for (const read of [[1], [2], [4, 3], [0, 0], [5, 0], [6, 0, 5]]) assert.ok(pastOf(read).wrong(), `${read}`);
+});
