@@ -41,6 +41,8 @@ pub(crate) async fn watch(context: &Context) {
         return std::future::pending().await;
     }
     let values = context.workers.values();
+    // The events from before this node's start are not on their way.
+    values.seen().note_missed(values.now_us());
     loop {
         sleep(CHECK_INTERVAL).await;
         let logs = values.seen().take_doubtful(CHECKS_MAX, values.now_us());

@@ -187,11 +187,13 @@ async def test_history_has_no_gap_and_no_repeat(urls, clients, chat):
     assert chat in (await reader.do(op("rooms", sid=reader.id)))[0]
 
     # Rooms that share a slot share its offsets, so those of one room can have holes.
-    (whole,) = await reader.do(op("history", room=chat, last=99))
-    offsets = [event["offset"] for event in whole["events"]]
-    assert joined["count"] == sum(offset <= joined["offset"] for offset in offsets)
-    (page,) = await reader.do(op("history", room=chat, since=offsets[9], epoch=joined["epoch"], limit=2))
-    assert page["events"] == whole["events"][10:12] and page["events"][0]["args"] == [10, b"x"]
+    place = {"room": chat, "epoch": joined["epoch"]}
+    rest, last = await reader.do(
+        op("history", since=joined["offset"], limit=1, **place), op("history", room=chat, last=4)
+    )
+    assert rest["events"][0]["args"] == ([joined["count"], b"x"] if joined["count"] < 60 else [])
+    (page,) = await reader.do(op("history", since=last["events"][0]["offset"], limit=2, **place))
+    assert page["events"] == last["events"][1:3] and page["events"][0]["args"] == [58, b"x"]
     assert page["more"] and not page["gap"]
 
     operations = [op("join", sid="self", room=chat, last=2), op("emit", event="welcome", to="self")]

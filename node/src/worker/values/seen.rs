@@ -70,7 +70,7 @@ impl Seen {
         }
     }
 
-    /// Records that a sender's events up to now will never arrive.
+    /// Records that some events up to now will never arrive.
     pub(crate) fn note_missed(&mut self, now_us: u64) {
         self.complete_since_us = now_us;
     }
