@@ -3,21 +3,21 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { connect, freshRoom, publish } from "../support/client.mjs";
+import { ask, connect, freshRoom, publish } from "../support/client.mjs";
 import { clusterFor } from "../support/configured.mjs";
 import { message, readiness, stored } from "../support/store.mjs";
 import { until } from "../support/wait.mjs";
 
 const DROPPED = "starling_log_lines_dropped_total";
 
-test("a node whose log is closed recovers from a disk failure and keeps what it acknowledged", async (t) => {
+test("a node whose log is closed recovers from a disk failure and keeps what it accepted", async (t) => {
   const { nodes: [node] } = await clusterFor(t, 1);
   const [room, socket] = [freshRoom(), await connect(node.url)];
   const limit = (bytes) => execFileSync("prlimit", [`--fsize=${bytes}:`, `--pid=${node.pid}`]);
   const isOpen = async () => (await readiness(node)).store_open === "ok";
   node.child.stderr.destroy();
   limit(0);
-  await publish(socket, room, "m", message(room, 1));
+  assert.equal((await ask(socket, "room:publish", { room, event: "m", args: message(room, 1) })).code, "timeout");
   await until(async () => !(await isOpen()), 20_000, () => "the failure to be reported");
   limit("unlimited");
   await until(isOpen, 20_000, () => "the store to recover");
