@@ -58,10 +58,13 @@ impl DurableReplies {
         waiting.request(stage, outputs);
     }
 
-    /// Returns the replies that waited for the [`Output::Confirm`] with this id.
+    /// Returns the replies that waited for the [`Output::Confirm`] with this id, in the order of their frames.
     pub(crate) fn take(&mut self, id: u64, outputs: &mut Outputs) -> impl Iterator<Item = HeldReply> + use<> {
-        let written = self.written.take(id, WriteStage::Written, outputs);
-        written.into_values().chain(self.durable.take(id, WriteStage::Durable, outputs).into_values())
+        let mut replies = Vec::from_iter(self.written.take(id, WriteStage::Written, outputs).into_values());
+        replies.extend(self.durable.take(id, WriteStage::Durable, outputs).into_values());
+        // A shard reuses the numbers of its requests, so those are in any order.
+        replies.sort_by_key(|reply| (reply.slot, reply.position.n));
+        replies.into_iter()
     }
 }
 
@@ -104,5 +107,19 @@ mod tests {
             assert_eq!(replies.take(id, &mut outputs).map(|reply| reply.slot).collect::<Vec<_>>(), expected);
         }
         assert!(outputs.is_empty());
+    }
+
+    #[test]
+    fn replies_follow_their_offsets_and_not_the_numbers_of_their_requests() {
+        let (mut replies, mut outputs, mut offsets) = (DurableReplies::default(), Outputs::default(), Vec::new());
+        for (n, oseq) in [(1, 5), (2, 9), (3, 4)] {
+            let to = Waiter::Remote { node: NodeId(1), shard: 0, oseq };
+            let reply = HeldReply { slot: 1, to, position: Position { lineage: 1, n } };
+            replies.hold(reply, WriteStage::Written, &mut outputs);
+        }
+        while let Some(Output::Confirm { id, .. }) = outputs.pop() {
+            offsets.extend(replies.take(id, &mut outputs).map(|reply| reply.position.n));
+        }
+        assert_eq!(offsets, [1, 2, 3]);
     }
 }
