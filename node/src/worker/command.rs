@@ -305,7 +305,8 @@ impl Hello {
 /// A command for one connection.
 #[derive(Debug)]
 pub(crate) enum Action {
-    Write { volatile: bool, packet: Packet },
+    // With `rooms`, the packet is a broadcast to those that the worker has kept until the socket's admission.
+    Write { volatile: bool, packet: Packet, rooms: Vec<ByteString> },
     Admit(Admit),
     Membership { namespace: ByteString, change: Change },
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },

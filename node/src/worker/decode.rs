@@ -42,6 +42,7 @@ const NAME_CHARS_MAX: usize = 64;
 const STATE_BYTES_MAX: usize = 1 << 20;
 
 const VOLATILE: u8 = 1;
+const WITH_ROOMS: u8 = 2;
 const FROM_MEMORY: u8 = 1;
 const SESSION: u8 = 2;
 pub(super) const FOR_REPLAY: u8 = 16;
@@ -172,7 +173,11 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
 fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
     let rooms = |fields: &mut Fields| fields.list(Fields::str);
     Ok(match kind {
-        68 => Action::Write { volatile: fields.u8()? & VOLATILE != 0, packet: fields.packet()? },
+        68 => {
+            let (flags, packet) = (fields.u8()?, fields.packet()?);
+            let rooms = if flags & WITH_ROOMS == 0 { Vec::new() } else { fields.list(Fields::str)? };
+            Action::Write { volatile: flags & VOLATILE != 0, packet, rooms }
+        }
         69 => {
             let (namespace, flags) = (fields.namespace()?, fields.u8()?);
             let (is_from_memory, session) = (flags & FROM_MEMORY != 0, flags & SESSION != 0);

@@ -52,6 +52,25 @@ for (const language of LANGUAGES) {
       assert.deepEqual([atAck, page.events.slice(2, -1)], [[["direct", 1], ["aside", 1]], [["text", "old"], ["text", "slip"], ["withdrawn", 1]]]);
     });
 
+    test("a withdrawal for several rooms arrives once, behind the withheld messages of all", async () => {
+      const rooms = ["left", "right"];
+      await send(...rooms.map((room) => text(`old ${room}`, room)));
+      const page = await Page.open(one);
+      // The handler of the second join runs on after the first room's replay.
+      await page.do(["join", "left"], text("slip left", "left"));
+      await page.do(["join", "right"], text("slip right", "right"), ["emit", "withdrawn", "both", rooms, null], ["sleep", 600]);
+      await page.shown("right");
+      assert.deepEqual(page.events.slice(0, -1).map(([, value]) => value), ["old left", "slip left", "old right", "slip right", "both"]);
+    });
+
+    test("a withdrawal by the connection handler stays behind its message, also after an event for the socket alone", async () => {
+      await send(text("old", "hall"));
+      const withdraw = (/** @type {string | string[]} */ to) => ["emit", "withdrawn", [to].flat().length, to, null];
+      const page = await Page.open(one, [["join", "hall"], text("slip", "hall"), ["direct", "welcome"], withdraw("hall"), withdraw(["hall", "other"])]);
+      await page.shown("hall");
+      assert.deepEqual(page.events.slice(0, -1), [["direct", "welcome"], ["text", "old"], ["text", "slip"], ["withdrawn", 1], ["withdrawn", 2]]);
+    });
+
     for (const kind of ["task", "timer", ...(language === "python" ? ["thread"] : [])]) {
       test(`a visitor that a ${kind} refuses receives no old event, and an admitted one does`, async () => {
         await send(text("secret", kind));

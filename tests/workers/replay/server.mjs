@@ -14,6 +14,7 @@ const STEPS = {
   socketsJoin: (socket, room) => socket.nsp.in(socket.id).socketsJoin(room),
   closeRoom: (socket, room) => socket.nsp.socketsLeave(room),
   emit: (socket, event, value, to, except) => void socket.nsp.to(to ?? []).except(except ?? []).emit(event, value),
+  direct: (socket, value) => void socket.emit("direct", value),
   others: (socket, event, value, to) => void socket.to(to ?? []).emit(event, value),
   volatile: (socket, event, value, to) => void socket.nsp.volatile.to(to).emit(event, value),
   local: (socket, event, value, to) => void socket.nsp.local.to(to).emit(event, value),

@@ -47,6 +47,8 @@ class Steps(socketio.AsyncNamespace):
                 await self.close_room(room)
             case "emit", event, value, to, skipped:
                 await self.emit(event, value, to=to, skip_sid=skipped)
+            case "direct", value:
+                await self.emit("direct", value, to=sid)
             case "others", event, value, to:
                 await self.emit(event, value, to=to, skip_sid=sid)
             case "local", event, value, to:

@@ -90,7 +90,11 @@ impl<G: Host> Executor<'_, G> {
         }
         let socket_in = |namespace: &str| self.gateway.clients().socket_in(key, namespace);
         match action {
-            Action::Write { volatile, packet } => self.write(key, &packet, volatile),
+            Action::Write { volatile, packet, rooms } => {
+                if rooms.is_empty() || !replayer::hold_back_for(self.gateway, key, &rooms, &packet, self.now) {
+                    self.write(key, &packet, volatile);
+                }
+            }
             Action::Admit(admit) => admit::handle(self.gateway, key, self.link, admit, self.now),
             Action::Emit { socket: id, position, previous, packet } => {
                 if let Some(socket) = socket_in(packet.namespace()).filter(|socket| socket.socket == id) {

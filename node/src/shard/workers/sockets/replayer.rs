@@ -51,7 +51,7 @@ use crate::{
         command::{Change, Target},
         link::LinkId,
         packet::Packet,
-        rooms::room_key,
+        rooms::{room_key, room_or_namespace},
     },
 };
 
@@ -89,6 +89,8 @@ pub(crate) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Insta
 }
 
 /// Keeps a broadcast that is not stored behind the withheld events of its rooms. Adds the waiting recipients to `skip`.
+///
+/// A socket that waits in several of those rooms receives it with the last of them.
 pub(crate) fn hold_back(
     gateway: &mut impl Host,
     (target, sender): (&Target, LinkId),
@@ -99,15 +101,45 @@ pub(crate) fn hold_back(
     if gateway.workers().waits.is_empty() {
         return;
     }
-    let mut recipients = None;
+    let (mut recipients, mut waiting) = (None, Vec::new());
     for room in audience(target) {
         let mut keys = Vec::from_iter(gateway.workers().waits.held_back(&room));
         keys.retain(|key| {
             recipients.get_or_insert_with(|| gateway.selector().select(target, sender)).contains(key)
                 && !skip.contains(key)
         });
-        skip.extend(Replayer::new(gateway, &room, now).keep(keys, ByteString::new(), message));
+        waiting.extend((!keys.is_empty()).then_some((room, keys)));
     }
+    if queue(gateway, &waiting, message, now) {
+        skip.extend(waiting.into_iter().flat_map(|(_, keys)| keys));
+    }
+}
+
+/// As `hold_back`, for one connection's copy of a broadcast to the rooms `names`. Returns whether it waits.
+pub(crate) fn hold_back_for(
+    gateway: &mut impl Host,
+    key: ConnKey,
+    names: &[ByteString],
+    packet: &Packet,
+    now: Instant,
+) -> bool {
+    let waits = &gateway.workers().waits;
+    let rooms =
+        names.iter().map(|name| room_or_namespace(packet.namespace(), Some(&**name).filter(|it| !it.is_empty())));
+    let rooms = rooms.filter(|room| waits.joined(room, key).is_some_and(|(_, wait)| !wait.withheld().is_empty()));
+    let waiting = Vec::from_iter(rooms.map(|room| (room, vec![key])));
+    queue(gateway, &waiting, Message::of(packet.frames()), now)
+}
+
+/// Adds a broadcast to the waits of these rooms, and returns whether it did. Without memory for it, they end instead.
+fn queue(gateway: &mut impl Host, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) -> bool {
+    let is_queued = !waiting.is_empty() && !gateway.workers().waits.is_full();
+    if is_queued {
+        gateway.workers_mut().waits.hold_back(waiting, message, now);
+    } else {
+        waiting.iter().for_each(|(room, keys)| Replayer::new(gateway, room, now).overflow(keys));
+    }
+    is_queued
 }
 
 /// Logs if a bulk operation is about to add a member without a replay. Workers also use one to restore a session's rooms.
@@ -220,19 +252,21 @@ impl<'a, G: Host> Replayer<'a, G> {
         let sockets = sockets.filter(|it| gateway.members().is_in(it, self.room.room()) && selects(gateway, it));
         let mut keys = Vec::from_iter(sockets.map(|socket| socket.key));
         self.gateway.workers_mut().waits.pass(self.room, &mut keys);
-        self.keep(keys, id, message)
-    }
-
-    /// Adds an event to the waits of `keys`, and returns those. Without memory for it, the waits end instead.
-    fn keep(&mut self, keys: Vec<ConnKey>, id: ByteString, message: Message<'_>) -> Vec<ConnKey> {
         if keys.is_empty() || self.gateway.workers().waits.is_full() {
-            keys.into_iter().for_each(|key| self.cancel(key, ReplayResult::Overflow));
+            self.overflow(&keys);
             return Vec::new();
         }
         for socket in self.gateway.workers_mut().waits.withhold(self.room, &keys, id, message, self.now) {
             Tracker::new(self.gateway, self.now).note_withheld(&socket, self.room);
         }
         keys
+    }
+
+    /// Ends the waits of `keys`, because there is no memory for their next event.
+    fn overflow(&mut self, keys: &[ConnKey]) {
+        for key in keys {
+            self.cancel(*key, ReplayResult::Overflow);
+        }
     }
 
     /// As `withhold`, for a message that no marker delivers. Adds the waiting members to its exceptions.
@@ -367,7 +401,9 @@ impl<'a, G: Host> Replayer<'a, G> {
             if sent == withheld.len() {
                 Tracker::new(self.gateway, self.now).note_released(socket, self.room);
             }
-            self.send(socket, event.message(self.room));
+            if !self.gateway.workers().waits.still_holds_back(socket.key, event) {
+                self.send(socket, event.message(self.room));
+            }
         }
         unsent.for_each(|frame| self.send(socket, Message::of_frame(frame)));
     }

@@ -1,6 +1,6 @@
 """Turns `emit` into frames: a write for a socket of this worker, and otherwise one broadcast for each node."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
 from socketio.packet import EVENT
@@ -142,7 +142,7 @@ class Emitter:
                 name, direct = names[0] if names else None, pending
                 if not callback and len(names) <= 1:
                     direct = [each for each in pending if not defer_event(each, name, packet, is_stored=for_replay)]
-                self._write(direct, payload, packet, callback)
+                self._write(direct, payload, packet, callback, names or [""])
                 # A history event can reach the node after the admission of a socket that has just received it.
                 skipped += [socket.sid for socket in pending]
             is_certain = for_replay or all(self._sockets.find(sid, namespace) for sid in skipped)
@@ -180,12 +180,19 @@ class Emitter:
         left = (each for each in held if each.restored_rooms.isdisjoint(map(room_name, rooms)))
         return [each.sid for each in left if not any(self._sockets.is_member(each, room) for room in rooms)]
 
-    def _write(self, sockets: list[Socket], payload: list[object], packet: Packet, callback: Callback | None) -> None:
+    def _write(
+        self,
+        sockets: list[Socket],
+        payload: list[object],
+        packet: Packet,
+        callback: Callback | None,
+        rooms: Sequence[str] = (),
+    ) -> None:
         for socket in sockets:
             if callback:
                 ack_id = self._server.manager._generate_ack_id(socket.sid, callback)
                 packet = encode(self._server.packet_class(EVENT, namespace=socket.namespace, data=payload, id=ack_id))
-            if not (socket.early_events and defer_later_event(socket, packet, has_ack=callback is not None)):
+            if not (socket.early_events and defer_later_event(socket, packet, rooms, has_ack=callback is not None)):
                 self._sockets.recovery.write(socket, packet, has_ack=callback is not None)
 
     def _broadcast_with_ack(self, target: Target, packet: Packet, callback: Callback) -> None:

@@ -94,8 +94,9 @@ class Socket:
     early_rooms: list[Hashable] = field(default_factory=list)
     early_events: Sequence[tuple[str | None, Packet]] = ()
     """The broadcasts from before its admission that follow the replay of their room, each with that room."""
-    later_events: Sequence[tuple[bool, Packet]] = ()
-    """The other events since the first of those, each with whether it has an ack. They follow the admission."""
+    later_events: Sequence[tuple[Sequence[str] | None, Packet]] = ()
+    """The other events since the first of those, which follow the admission. Each has the rooms whose early events it
+    must not overtake, or None if it has an ack."""
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None

@@ -76,11 +76,15 @@ def defer_event(socket: Socket, room: str | None, packet: Packet, *, is_stored: 
     return fits
 
 
-def defer_later_event(socket: Socket, packet: Packet, *, has_ack: bool) -> bool:
-    """Keeps an event that would overtake those of `defer_event`. Returns whether it did."""
+def defer_later_event(socket: Socket, packet: Packet, rooms: Sequence[str], *, has_ack: bool) -> bool:
+    """Keeps an event that would overtake those of `defer_event`. Returns whether it did.
+
+    `rooms` are those of a broadcast, in which the empty name stands for the namespace.
+    """
     fits = _has_space(socket.later_events)
     if fits:
-        socket.later_events = [*socket.later_events, (has_ack, packet)]
+        waiting = {name or "" for name, _ in socket.early_events}.intersection(rooms)
+        socket.later_events = [*socket.later_events, (None if has_ack else list(waiting), packet)]
     return fits
 
 

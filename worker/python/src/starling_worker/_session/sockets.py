@@ -395,5 +395,8 @@ class Sockets:
             if name is not None and name not in rooms:
                 self.recovery.write(socket, packet)
         later, socket.later_events = socket.later_events, ()
-        for has_ack, packet in later:
-            self.recovery.write(socket, packet, has_ack=has_ack)
+        for waiting, packet in later:
+            if waiting and connection.link.takes_values:
+                connection.link.send(outgoing.write_broadcast(connection.conn, packet, waiting))
+            else:
+                self.recovery.write(socket, packet, has_ack=waiting is None)

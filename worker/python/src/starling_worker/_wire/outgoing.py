@@ -25,6 +25,7 @@ from .fields import (
 
 OWN_SOCKETS = 2
 RECOVERABLE = 2
+WITH_ROOMS = 2
 SUBMIT = 4
 RESUBMIT = 8
 FOR_REPLAY = 16
@@ -76,6 +77,11 @@ def refuse(conn: int, status: int, headers: Collection[tuple[str, str]], body: s
 
 def write(conn: int, message: Packet) -> bytes:
     return frame(68, u64(conn), u8(0), packet(message))
+
+
+def write_broadcast(conn: int, message: Packet, rooms: Collection[str]) -> bytes:
+    """A `WRITE` that stays behind the withheld events of these rooms."""
+    return frame(68, u64(conn), u8(WITH_ROOMS), packet(message), texts(rooms))
 
 
 def admit(conn: int, namespace: str, flags: int, rooms: Collection[str], connect: Packet) -> bytes:

@@ -60,7 +60,7 @@ impl Drop for Charge {
     }
 }
 
-/// A live event. All waits of its room share it.
+/// A live event. All waits of its rooms share it.
 pub(crate) struct Withheld {
     /// The id of its stored message, or empty.
     id: ByteString,
@@ -68,6 +68,8 @@ pub(crate) struct Withheld {
     volatile: bool,
     position: Option<Position>,
     source: Option<(u64, u64)>,
+    /// Whether it waits in more than one room.
+    is_in_several: bool,
     since: Instant,
     _charge: Charge,
 }
@@ -304,7 +306,28 @@ impl JoinWaits {
         message: Message<'_>,
         now: Instant,
     ) -> Vec<SocketRef> {
-        let (event, mut first) = (Rc::new(self.keep(id, message, keys.len(), now)), Vec::new());
+        let event = Rc::new(self.keep(id, message, keys.len(), now));
+        self.add(room, keys, &event)
+    }
+
+    /// Adds a broadcast to these waits of its rooms, each of which has a withheld event.
+    pub(crate) fn hold_back(&mut self, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) {
+        let event = self.keep(ByteString::new(), message, waiting.iter().map(|(_, keys)| keys.len()).sum(), now);
+        let event = Rc::new(Withheld { is_in_several: waiting.len() > 1, ..event });
+        for (room, keys) in waiting {
+            self.add(room, keys, &event);
+        }
+    }
+
+    /// Whether an event that one wait has released is still in another wait of the connection.
+    pub(crate) fn still_holds_back(&self, key: ConnKey, event: &Rc<Withheld>) -> bool {
+        let rooms = self.by_connection.get(&key).filter(|_| event.is_in_several).into_iter().flatten();
+        let mut withheld = rooms.filter_map(|room| self.replay(room, key)).flat_map(PendingReplay::withheld);
+        withheld.any(|other| Rc::ptr_eq(other, event))
+    }
+
+    fn add(&mut self, room: &RoomKey, keys: &[ConnKey], event: &Rc<Withheld>) -> Vec<SocketRef> {
+        let mut first = Vec::new();
         let Some(room) = self.rooms.get_mut(room) else { return first };
         for key in keys {
             if let Some(Wait { socket, replay: Some(replay), .. }) = room.waits.get_mut(key) {
@@ -369,6 +392,7 @@ impl JoinWaits {
             volatile,
             position: stored.map(|(_, at)| at),
             source,
+            is_in_several: false,
             since: now,
             _charge,
         }
