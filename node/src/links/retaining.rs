@@ -91,20 +91,28 @@ impl<'a> Retaining<'a> {
     pub(super) async fn retain(&self, broadcast: &Broadcast, is_value: bool, batches: &mut Batches<'_>) {
         let targets = self.targets(broadcast);
         let stamp = self.note_event(&targets, EventKey::of_content(broadcast.packet.frames()), None);
-        for target in targets {
-            let write = self.write(target, stamp, broadcast, is_value.then(ByteString::new), batches).await;
-            batches.push_for_room(&write.log().clone(), Input::Value { write, request: None });
-        }
+        self.store(targets.into_iter().map(|target| (target, stamp)), broadcast, is_value, batches).await;
     }
 
     /// Stores an emitter's broadcast that is no publish, after this node has delivered it.
     pub(super) async fn retain_emitted(&self, broadcast: &Broadcast, batches: &mut Batches<'_>) {
-        let id = broadcast.target.except.is_empty().then(ByteString::new);
-        for target in self.targets(broadcast) {
-            if let Some(stamp) = self.stamp_of_earlier(&target, EventKey::of_content(broadcast.packet.frames())) {
-                let write = self.write(target, stamp, broadcast, id.clone(), batches).await;
-                batches.push_for_room(&write.log().clone(), Input::Value { write, request: None });
-            }
+        let event = EventKey::of_content(broadcast.packet.frames());
+        let stamped = |target| self.stamp_of_earlier(&target, event).map(|stamp| (target, stamp));
+        let targets = self.targets(broadcast).into_iter().filter_map(stamped);
+        self.store(targets, broadcast, broadcast.target.except.is_empty(), batches).await;
+    }
+
+    /// Makes a broadcast the value of each target, or else removes those values.
+    async fn store(
+        &self,
+        targets: impl Iterator<Item = (Target, Stamp)>,
+        broadcast: &Broadcast,
+        is_value: bool,
+        batches: &mut Batches<'_>,
+    ) {
+        for (target, stamp) in targets {
+            let write = self.write(target, stamp, broadcast, is_value.then(ByteString::new), batches).await;
+            batches.push_for_room(&write.log().clone(), Input::Value { write, request: None });
         }
     }
 

@@ -98,7 +98,7 @@ pub(crate) fn is_removal(frame: &Frame) -> bool {
 /// An event that becomes a room's value.
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
-    /// The idempotency key, or empty.
+    /// The id of a worker's publish, or empty.
     pub(crate) id: ByteString,
     pub(crate) except: Vec<ByteString>,
     pub(crate) payload: Bytes,
@@ -110,6 +110,9 @@ pub(crate) struct Write {
     log: RoomKey,
     stamp: Stamp,
     content: Option<Content>,
+    /// The idempotency key of an event of the HTTP API or the Redis bridge, or empty. The log must receive it even if
+    /// the value is never stored, because only the log can tell that a repeated publish is not the newest event.
+    key: ByteString,
     /// Its part of [`PENDING_BYTES`].
     _share: Arc<OwnedSemaphorePermit>,
 }
@@ -117,7 +120,17 @@ pub(crate) struct Write {
 impl Write {
     /// `share` must cover [`Write::bytes`].
     pub(crate) fn new(log: RoomKey, stamp: Stamp, content: Option<Content>, share: Arc<OwnedSemaphorePermit>) -> Write {
-        Write { log, stamp, content, _share: share }
+        Write { log, stamp, content, key: ByteString::new(), _share: share }
+    }
+
+    pub(crate) fn with_key(self, key: ByteString) -> Write {
+        Write { key, ..self }
+    }
+
+    /// What the log must still receive of a write that a newer one has replaced: a removal with its idempotency key.
+    pub(crate) fn into_key(mut self) -> Option<Publish> {
+        self.make_removal();
+        (!self.key.is_empty()).then(|| self.message())
     }
 
     pub(crate) fn bytes(content: Option<&Content>) -> usize {
@@ -148,6 +161,7 @@ impl Write {
             payload: Bytes::new(),
         });
         except.insert(0, self.stamp.tag());
+        let id = if self.key.is_empty() { id } else { self.key.clone() };
         Publish { room: self.log.clone(), flags: 0, id, from: ByteString::new(), except, payload }
     }
 }

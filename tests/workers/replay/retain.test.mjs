@@ -84,6 +84,19 @@ describe("retained events", { concurrency: true }, () => {
     });
   }
 
+  test("a repeated publish with an idempotency key does not bring its value back", async (t) => {
+    const env = { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001", STARLING_ADMIN__OPEN: "true" };
+    const one = await serviceOf("node", { mode: "keep", flags: RETAIN, env }, { test: t }).add();
+    // Simultaneous publishes replace each other before they are stored as the value.
+    const publish = async (/** @type {number[]} */ numbers) => {
+      const call = `fetch("http://127.0.0.1:3001/api/publish", { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ room: "keyed", event: "score", args: [n], id: "key " + n }) })`;
+      const { stdout } = await one.machine.run([process.execPath, "-e", `Promise.all([${numbers}].map((n) => ${call})).then((all) => console.log(all.every(({ ok }) => ok)))`]);
+      assert.equal(stdout.trim(), "true");
+    };
+    for (const numbers of [range(100), [100], range(100)]) await publish(numbers);
+    assert.deepEqual(await valuesOf(one, "keyed"), [100]);
+  });
+
   test("values come from the HTTP API too, last through a restart, and are listed, backed up and erased with their room", async (t) => {
     const env = { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001" };
     const service = serviceOf("node", { mode: "keep", flags: RETAIN, cwd: freshFolder(), env }, { test: t });

@@ -99,10 +99,15 @@ impl Gateway {
     ) -> Result<Outcome, Refused> {
         self.tally.note_published(Requester::source(socket_ref), u64::from(result.is_ok()));
         self.tally.note_publish_reply(request.started);
-        let position = epochs::public_position(&self.env, &request.room, result?);
-        if let Some(write) = request.value {
+        // After these two errors, the members may or may not have received the event.
+        let is_unknown = matches!(result, Err(Refusal::Timeout | Refusal::Internal));
+        if let Some(mut write) = request.value.filter(|_| result.is_ok() || is_unknown) {
+            if is_unknown {
+                write.make_removal();
+            }
             value_writer::push(self, *write, None, clock::now());
         }
+        let position = epochs::public_position(&self.env, &request.room, result?);
         if let Some(outward) = request.outbound {
             self.outgoing.send_to_bridge(*outward);
         }
@@ -206,11 +211,11 @@ fn is_workers(env: &Env, publish: &Publish) -> bool {
 fn write_of_value(env: &Env, publish: &Publish) -> Result<Option<Box<Write>>, Refused> {
     let log = value_log_of(env, || publish.room.clone(), &publish.payload).filter(|_| !is_workers(env, publish));
     let Some(log) = log else { return Ok(None) };
-    let content = Content { id: publish.id.clone(), except: Vec::new(), payload: publish.payload.clone() };
+    let content = Content { id: ByteString::new(), except: Vec::new(), payload: publish.payload.clone() };
     let content = publish.except.iter().all(|name| is_digest(name)).then_some(content);
     let values = env.context.workers.values();
     let write = values.try_write(log, Stamp { time_us: values.now_us(), event: None }, content);
-    Ok(Some(Box::new(write.ok_or(Refusal::BUSY)?)))
+    Ok(Some(Box::new(write.ok_or(Refusal::BUSY)?.with_key(publish.id.clone()))))
 }
 
 fn copy_for_bridge(env: &Env, socket_ref: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {

@@ -112,9 +112,8 @@ impl Host for Gateway {
         self.slots.read_history(&log, Want::Last(value_log::SIZE), ask, &mut self.outgoing);
     }
 
-    fn write_value(&mut self, message: Publish, now: Instant) {
-        let request = pending::Request::Value(Box::new(ValueRequest::Write(message.room.clone())));
-        let ask = self.pending.insert(&Requester::Program.socket_ref(), request);
+    fn write_value(&mut self, request: ValueRequest, message: Publish, now: Instant) {
+        let ask = self.pending.insert(&Requester::Program.socket_ref(), pending::Request::Value(Box::new(request)));
         self.slots.publish(message, ask, &mut self.outgoing, now);
     }
 
@@ -197,8 +196,8 @@ impl Gateway {
         match (request, history) {
             (ValueRequest::Read(read), _) => retainer::complete(self, read, history, clock::now()),
             (ValueRequest::Check(log), Some(history)) => value_writer::complete_check(self, log, history, clock::now()),
-            // The check is repeated.
-            (ValueRequest::Check(_), None) => {}
+            // A failed check is repeated.
+            (ValueRequest::Check(_), None) | (ValueRequest::Key(_), _) => {}
             (ValueRequest::Write(log), _) => {
                 let result = if let Answer::Published(result) = answer { *result } else { Err(Refusal::Internal) };
                 value_writer::complete(self, log, result, clock::now());

@@ -69,8 +69,8 @@ pub(crate) trait Host {
     fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>);
     /// Reads the log of a value. The reply goes to `retainer` or `value_writer`, after this call has returned.
     fn read_value(&mut self, request: ValueRequest);
-    /// Writes to the log of a value. The reply goes to `value_writer::complete`, after this call has returned.
-    fn write_value(&mut self, message: Publish, now: Instant);
+    /// Writes to the log of a value. The reply goes to `value_writer`, after this call has returned.
+    fn write_value(&mut self, request: ValueRequest, message: Publish, now: Instant);
     /// Counts a session that has become live, and schedules the renewal of its record.
     fn activate_session(&mut self, socket: &SocketRef, now: Instant);
     /// Writes a session's record if it has changed and no write is in flight.

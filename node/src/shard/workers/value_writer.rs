@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use mesh::{
     room::RoomKey,
-    slot::{History, Position},
+    slot::{History, Position, Publish},
     wire::message::Refusal,
 };
 
@@ -33,14 +33,24 @@ pub(crate) fn push(gateway: &mut impl Host, mut write: Write, mut request: Optio
         note_refused(gateway, Refusal::BUSY);
         request.take().into_iter().for_each(|request| request.refuse(&Refusal::BUSY.into()));
     }
-    if let Some(message) = gateway.workers_mut().value_writes.push(write, request, now) {
-        gateway.write_value(message, now);
+    let log = write.log().clone();
+    let key = gateway.workers_mut().value_writes.push(write, request);
+    send(gateway, &log, key, now);
+}
+
+/// Writes the key of a replaced write, and then the log's next write if that is due.
+fn send(gateway: &mut impl Host, log: &RoomKey, key: Option<Publish>, now: Instant) {
+    if let Some(message) = key {
+        gateway.write_value(ValueRequest::Key(log.clone()), message, now);
+    }
+    if let Some(message) = gateway.workers_mut().value_writes.start(log, now) {
+        gateway.write_value(ValueRequest::Write(log.clone()), message, now);
     }
 }
 
-/// Handles the reply to `Host::write_value`.
+/// Handles the reply to a `ValueRequest::Write`.
 pub(crate) fn complete(gateway: &mut impl Host, log: &RoomKey, result: Result<Position, Refusal>, now: Instant) {
-    let Attempt { requests, is_given_up } = gateway.workers_mut().value_writes.complete(log, result.is_ok(), now);
+    let Attempt { requests, is_given_up, key } = gateway.workers_mut().value_writes.complete(log, result.is_ok(), now);
     match result {
         Ok(position) => requests.into_iter().for_each(|request| request.reply_position(position)),
         Err(why) => {
@@ -51,14 +61,12 @@ pub(crate) fn complete(gateway: &mut impl Host, log: &RoomKey, result: Result<Po
     if let Some((name, _)) = value_log::parse(log.room()).filter(|_| is_given_up) {
         gateway.env().context.workers.retained_names().end_values(name, clock::wall_ms());
     }
-    if let Some(message) = gateway.workers_mut().value_writes.start(log, now) {
-        gateway.write_value(message, now);
-    }
+    send(gateway, log, key, now);
 }
 
 pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     for message in gateway.workers_mut().value_writes.start_due(now) {
-        gateway.write_value(message, now);
+        gateway.write_value(ValueRequest::Write(message.room.clone()), message, now);
     }
 }
 

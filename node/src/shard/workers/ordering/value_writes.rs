@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A log has at most one write in flight, and one behind it, which a later one replaces.
+//! - A replaced write with an idempotency key is still sent at once, as a removal.
 //! - A request gets the outcome of its write, or of one that has replaced it.
 
 use std::time::{Duration, Instant};
@@ -26,12 +27,17 @@ pub(crate) enum ValueRequest {
     /// A read that shows whether the log has its last event.
     Check(RoomKey),
     Write(RoomKey),
+    /// The write of a replaced event's idempotency key, whose outcome changes nothing.
+    Key(RoomKey),
 }
 
 impl ValueRequest {
     pub(crate) fn log(&self) -> &RoomKey {
         match self {
-            ValueRequest::Read(ValueRead { log, .. }) | ValueRequest::Check(log) | ValueRequest::Write(log) => log,
+            ValueRequest::Read(ValueRead { log, .. })
+            | ValueRequest::Check(log)
+            | ValueRequest::Write(log)
+            | ValueRequest::Key(log) => log,
         }
     }
 }
@@ -48,10 +54,11 @@ struct Log {
 }
 
 impl Log {
-    fn offer(&mut self, write: Write) {
-        if self.next.as_ref().is_none_or(|next| next.time_us() <= write.time_us()) {
-            self.next = Some(write);
-        }
+    /// Keeps the newer of this write and the waiting one. Returns the key of the other.
+    fn offer(&mut self, write: Write) -> Option<Publish> {
+        let is_newer = self.next.as_ref().is_none_or(|next| next.time_us() <= write.time_us());
+        let replaced = if is_newer { self.next.replace(write)? } else { write };
+        replaced.into_key()
     }
 
     fn start(&mut self, now: Instant) -> Option<Publish> {
@@ -79,6 +86,8 @@ pub(crate) struct Attempt {
     pub(crate) requests: Vec<Request>,
     /// The log has taken no write for too long, and keeps an outdated value.
     pub(crate) is_given_up: bool,
+    /// The key of the failed write, if a newer one has replaced it.
+    pub(crate) key: Option<Publish>,
 }
 
 /// The writes of one shard.
@@ -90,12 +99,11 @@ impl ValueWrites {
         self.0.is_empty()
     }
 
-    /// Adds a write. Returns the message to publish, if its log is ready for one.
-    pub(crate) fn push(&mut self, write: Write, request: Option<Request>, now: Instant) -> Option<Publish> {
+    /// Adds a write. Returns the key of a write that is thereby replaced. [`ValueWrites::start`] must follow.
+    pub(crate) fn push(&mut self, write: Write, request: Option<Request>) -> Option<Publish> {
         let log = self.0.entry(write.log().clone()).or_default();
-        log.offer(write);
         log.requests.extend(request);
-        log.start(now)
+        log.offer(write)
     }
 
     /// Takes the reply to a log's message. [`ValueWrites::start`] must follow.
@@ -108,10 +116,9 @@ impl ValueWrites {
         let is_given_up = log.failing_since.is_some_and(|since| since + REMOVAL_PATIENCE <= now);
         if is_given_up {
             log.failing_since = None;
-        } else if !is_stored {
-            log.offer(write);
         }
-        Attempt { requests, is_given_up }
+        let key = if is_stored || is_given_up { None } else { log.offer(write) };
+        Attempt { requests, is_given_up, key }
     }
 
     /// Returns a log's next message, if it is ready for one.
@@ -143,11 +150,25 @@ mod tests {
         messages.into_iter().map(|message| String::from_utf8(message.payload.into()).unwrap()).collect()
     }
 
+    fn push(writes: &mut ValueWrites, write: Write, now: Instant) -> Option<Publish> {
+        assert!(writes.push(write, None).is_none());
+        writes.start(&log(), now)
+    }
+
+    #[test]
+    fn a_replaced_write_leaves_a_removal_with_its_idempotency_key() {
+        let mut writes = ValueWrites::default();
+        let keyed = [(2, "b"), (3, "c"), (1, "a")].map(|(time, key)| write(time, None, Some(key)).with_key(key.into()));
+        let keys = Vec::from_iter(keyed.into_iter().filter_map(|write| writes.push(write, None)));
+        assert_eq!(Vec::from_iter(keys.iter().map(|message| &*message.id)), ["b", "a"]);
+        assert_eq!(payloads(keys.into_iter().chain(writes.start(&log(), clock::now()))), ["", "", "c"]);
+    }
+
     #[test]
     fn only_the_newest_write_waits_behind_the_one_in_flight() {
         let (mut writes, now) = (ValueWrites::default(), clock::now());
         let pushed = [(1, "1"), (2, "2"), (4, "4"), (3, "3")].map(|(time, text)| write(time, None, Some(text)));
-        assert_eq!(payloads(pushed.into_iter().filter_map(|write| writes.push(write, None, now))), ["1"]);
+        assert_eq!(payloads(pushed.into_iter().filter_map(|write| push(&mut writes, write, now))), ["1"]);
         writes.complete(&log(), true, now);
         assert_eq!(payloads(writes.start(&log(), now)), ["4"]);
         writes.complete(&log(), true, now);
@@ -157,18 +178,18 @@ mod tests {
     #[test]
     fn a_stream_of_removals_is_written_once_a_second_and_delays_no_value() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
-        assert!(writes.push(write(1, None, None), None, start).is_some());
+        assert!(push(&mut writes, write(1, None, None), start).is_some());
         writes.complete(&log(), true, start);
-        assert!((2..100).all(|time| writes.push(write(time, None, None), None, start).is_none()));
+        assert!((2..100).all(|time| push(&mut writes, write(time, None, None), start).is_none()));
         assert_eq!(payloads(writes.start_due(start + REMOVAL_PAUSE)), [""]);
         writes.complete(&log(), true, start + REMOVAL_PAUSE);
-        assert_eq!(payloads(writes.push(write(100, None, Some("1")), None, start + REMOVAL_PAUSE)), ["1"]);
+        assert_eq!(payloads(push(&mut writes, write(100, None, Some("1")), start + REMOVAL_PAUSE)), ["1"]);
     }
 
     #[test]
     fn a_refused_value_is_repeated_then_removed_and_then_given_up() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
-        writes.push(write(1, None, Some("1")), None, start);
+        push(&mut writes, write(1, None, Some("1")), start);
         assert!(!writes.complete(&log(), false, start).is_given_up && writes.start(&log(), start).is_none());
         assert_eq!(payloads(writes.start_due(start + RETRY)), ["1"]);
         assert!(!writes.complete(&log(), false, start + RETRY).is_given_up);
