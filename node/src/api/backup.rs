@@ -59,10 +59,11 @@ pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, Api
     let expected_nodes = census.expected().max(census.present.len() + Census::crashed(context));
     let mut damaged = repair::damaged_rooms(context).await;
     damaged.retain(|(namespace, room)| history_limits(node, &RoomKey::new(namespace, room)).is_some());
-    let unused = context.settings().config.launch.as_ref().and_then(|launch| launch.store.unused.clone());
+    let place = context.settings().config.launch.as_ref().map(|launch| launch.store.clone()).unwrap_or_default();
+    let mut unused = place.unused.iter().chain(&place.of_other_commands);
     Ok(SlotsAnswer {
         retained: context.workers.retained_names().known(),
-        unused_store: unused.filter(|folder| persistence::holds_store(folder)).map(|it| it.display().to_string()),
+        unused_store: unused.find(|folder| persistence::holds_store(folder)).map(|it| it.display().to_string()),
         slots: slots.into_iter().collect(),
         nodes: census.present.len(),
         expected_nodes,

@@ -64,7 +64,7 @@ pub(super) async fn watch(node: &NodeState) {
     let (mut informed, mut doubted_at) = (Informed::new(), clock::now());
     while node.mesh.is_some() || node.withheld.before_ms() > 0 {
         tokio::select! {
-            () = next_tick(IDLE_TICK) => {}
+            () = next_tick(IDLE_TICK), if node.withheld.is_needed() => {}
             () = node.withheld.requested() => {}
         }
         // A node that has left sees no peers, so the shutdown makes the last record.

@@ -230,7 +230,8 @@ fn open_store(settings: &Settings) -> anyhow::Result<Opened> {
             Kind::Sled(persistence::Config { retention, max_bytes, ..persistence::Config::new(&config.store.dir) })
         }
     };
-    let opened = persistence::open_with(kind, Arc::new(StoreRetention::Starting(policy)), clock::wall_ms())
+    let rooms = StoreRetention::Starting(policy, retention::claimed_ttl(config));
+    let opened = persistence::open_with(kind, Arc::new(rooms), clock::wall_ms())
         .with_context(|| format!("the store in {} could not be opened", config.store.dir.display()))?;
     if let Some(moved) = &opened.quarantined {
         tracing::error!(moved_to = %moved.display(), "the store could not be used and was moved away; history starts empty");

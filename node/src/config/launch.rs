@@ -2,7 +2,7 @@
 //!
 //! Invariant: such a default applies only to a key that no file, variable, flag or override sets.
 
-use std::{ffi::OsString, fmt, net::IpAddr, path::PathBuf, time::Duration};
+use std::{ffi::OsString, fmt, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use super::{
     Flag, HttpOptions, NodeConfig, Origin, Problem, Role, Sources, defaults, instances::Instance, key::Diagnostics,
     source,
 };
-use crate::{files::private_store::PrivateStore, net::address};
+use crate::{files::private_store::Claim, net::address};
 
 /// The application that a node supervises.
 #[derive(Clone, Debug, Default)]
@@ -46,15 +46,17 @@ pub(crate) struct Launch {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StorePlace {
     /// The folder that it has chosen.
-    pub(crate) private: Option<PrivateStore>,
+    pub(crate) private: Option<Arc<Claim>>,
     /// Why a start that can do without a folder has none.
     pub(crate) problem: Option<String>,
     /// In a start without history: for how long the store must keep the events of an earlier one.
     pub(crate) earlier_ttl: Duration,
     /// The private folder, if it has events but this node does not use it.
     pub(crate) unused: Option<PathBuf>,
-    /// At the first start of a command: the folder in which another command of this directory has left events.
-    pub(crate) of_other_command: Option<PathBuf>,
+    /// The folders in which other commands of this directory have left events.
+    pub(crate) of_other_commands: Vec<PathBuf>,
+    /// Whether the command has history, and has never served with its private folder.
+    pub(crate) is_new_command: bool,
     /// The folders that it has deleted, because their events had expired.
     pub(crate) deleted: Vec<PathBuf>,
 }
@@ -115,8 +117,8 @@ impl NodeConfig {
     }
 
     /// The folder of the store, if `starling start` has chosen it.
-    pub(crate) fn private_store(&self) -> Option<&PrivateStore> {
-        self.launch.as_ref()?.store.private.as_ref()
+    pub(crate) fn private_store(&self) -> Option<&Claim> {
+        self.launch.as_ref()?.store.private.as_deref()
     }
 
     /// See [`StorePlace::earlier_ttl`].
@@ -147,6 +149,16 @@ impl NodeConfig {
         let mut defaults = self.launch.iter().flat_map(|launch| launch.defaults.iter().chain(&launch.adopted));
         let is_default = |origin: &Origin| defaults.any(|flag| flag.path == path && *origin == Origin::Flag(flag.name));
         self.origins.get(path).map(is_default) == Some(false)
+    }
+
+    /// Whether `starling start` chooses the key's value anew, by its command, its flags or the free ports.
+    pub(super) fn is_chosen_at_start(&self, path: &str) -> bool {
+        let deciding: &[&str] = match path {
+            "server.listen" | "server.admin_listen" | "store.dir" => &[path],
+            "store.kind" => &[path, "store.dir"],
+            _ => return false,
+        };
+        self.has_application() && !deciding.iter().any(|key| self.is_set_by_operator(key))
     }
 
     /// Whether the first shard has the application's link, and the shards get their clients one after another.

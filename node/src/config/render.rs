@@ -41,6 +41,7 @@ impl NodeConfig {
         let pieces = toml_lines(lines(KEYS, self));
         let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
         layout(&pieces, |piece| match piece.kind {
+            Kind::Value if self.is_chosen_at_start(&piece.path) => format!("# each start chooses {}\n", piece.path),
             Kind::Value | Kind::Row if origin => {
                 format!("{:width$}  # {}\n", piece.text, origin_of(&self.origins, &piece.path))
             }
@@ -53,7 +54,8 @@ impl NodeConfig {
         let pieces = toml_lines(lines(KEYS, self)).into_iter().filter(|piece| piece.kind == Kind::Value);
         let entry = |piece: TomlLine| {
             let origin = origin_of(&self.origins, &piece.path);
-            (piece.path, json!({ "value": json_of(&piece.literal), "origin": origin }))
+            let value = (!self.is_chosen_at_start(&piece.path)).then(|| json_of(&piece.literal));
+            (piece.path, json!({ "value": value, "origin": origin }))
         };
         Value::Object(pieces.map(entry).collect())
     }

@@ -8,10 +8,12 @@ use std::{
     io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, UNIX_EPOCH},
 };
 
 use anyhow::ensure;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -60,13 +62,16 @@ impl PrivateStore {
         &self.0
     }
 
-    /// Creates the folder if necessary, and proves that it is writable.
-    pub(crate) fn claim(&self, directory: &Path, record: &Record) -> io::Result<()> {
+    /// Creates the folder if necessary, and proves that it is writable. `record` has the ports and the ttl of the last
+    /// start, and `ttl` is that of this one.
+    pub(crate) fn claim(&self, directory: &Path, mut record: Record, ttl: Duration) -> io::Result<Claim> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         if !self.belongs_to(directory) {
             fs::write(self.0.join(DIRECTORY_FILE), directory.as_os_str().as_encoded_bytes())?;
         }
-        self.save(record)
+        record.ttl = if record.ports.is_empty() { ttl } else { ttl.max(record.ttl) };
+        self.save(&record)?;
+        Ok(Claim { folder: self.clone(), ttl, record: record.into(), is_confirmed: AtomicBool::new(false) })
     }
 
     pub(crate) fn record(&self) -> Record {
@@ -76,7 +81,7 @@ impl PrivateStore {
     }
 
     /// Writes the record unless it is unchanged, so that a full disk prevents no restart.
-    pub(crate) fn save(&self, record: &Record) -> io::Result<()> {
+    fn save(&self, record: &Record) -> io::Result<()> {
         let (file, text) = (self.0.join(RECORD_FILE), serde_json::to_vec(record)?);
         if fs::read(&file).is_ok_and(|saved| saved == text) {
             return Ok(rustix::fs::access(&self.0, rustix::fs::Access::WRITE_OK)?);
@@ -105,6 +110,46 @@ impl PrivateStore {
 
     fn belongs_to(&self, directory: &Path) -> bool {
         fs::read(self.0.join(DIRECTORY_FILE)).is_ok_and(|named| named == directory.as_os_str().as_encoded_bytes())
+    }
+}
+
+/// The folder of a running start. Another service's start looks the same until its application listens, so the claim
+/// shortens no event's life before a port has confirmed it.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    folder: PrivateStore,
+    ttl: Duration,
+    record: Mutex<Record>,
+    is_confirmed: AtomicBool,
+}
+
+impl Claim {
+    pub(crate) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// For how long the store must keep its events now.
+    pub(crate) fn ttl(&self) -> Duration {
+        self.record.lock().ttl
+    }
+
+    /// A port of the last start, if that had none of these. A confirmed service may move to any port.
+    pub(crate) fn other_port(&self, ports: &[u16]) -> Option<u16> {
+        let earlier = &self.record.lock().ports;
+        let is_same = self.is_confirmed.load(Relaxed) || ports.iter().any(|port| earlier.contains(port));
+        earlier.first().copied().filter(|_| !is_same)
+    }
+
+    /// Records that the application listens on these ports. This blocks.
+    pub(crate) fn confirm(&self, ports: &[u16]) -> io::Result<()> {
+        let mut record = self.record.lock();
+        if !self.is_confirmed.swap(true, Relaxed) {
+            (record.ports, record.ttl) = (Vec::new(), self.ttl);
+        }
+        record.ports.extend(ports);
+        record.ports.sort_unstable();
+        record.ports.dedup();
+        self.folder.save(&record)
     }
 }
 

@@ -69,6 +69,11 @@ impl Withheld {
         self.before_ms.load(Relaxed)
     }
 
+    /// Whether the node has a disk to keep a record on, or withholds events. Otherwise it only replies to its peers.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.file.is_some() || self.before_ms() > 0
+    }
+
     pub(crate) fn knowledge(&self) -> Knowledge {
         self.knowledge.lock().clone()
     }

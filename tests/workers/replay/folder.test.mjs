@@ -65,13 +65,16 @@ test("a store in the application's folder is refused until store.dir names it", 
 });
 
 test("a service on another port does not get the events in the folder", async (t) => {
-  const onPort = (/** @type {number} */ port) => ({ port, env: { PORT: undefined, HTTP_PORT: String(port) } });
-  const service = sharing(t, { command: ["sh", "-c", 'PORT=$HTTP_PORT exec "$0" "$1"', process.execPath, beside("server.mjs")] });
+  const onPort = (/** @type {number} */ port, env = {}) => ({ port, env: { PORT: undefined, HTTP_PORT: String(port), ...env } });
+  const service = sharing(t, { command: ["sh", "-c", 'sleep ${DELAY:-0}; PORT=$HTTP_PORT exec "$0" "$1"', process.execPath, beside("server.mjs")] });
   await service.stop(await service.add(onPort(8000)));
   const north = await service.add(onPort(8001));
   await say(north, "north");
   await service.stop(north);
-  await refused(await service.spawn(onPort(8002)), /listens on port 8002.*a service on port 8001.*store\.dir/);
+  // The other service keeps events for a second, and listens only after the store has had the time to expire some.
+  const brief = { STARLING_REPLAY__TTL: "1s", STARLING_STORE__HISTORY__TTL: "1s", DELAY: "2" };
+  await refused(await service.spawn(onPort(8002, brief)), /listens on port 8002.*a service on port 8001.*store\.dir/);
+  await service.stop(await service.add({ ...onPort(8001), flags: [] }));
   assert.deepEqual(await late(await service.add(onPort(8001))), ["north"]);
 });
 
@@ -92,6 +95,8 @@ test("a rollout can change the command, and another cluster is refused its folde
   await say(old[0], "kept");
   const changed = await service.restart(old[0], { command: OTHER_COMMAND });
   assert.deepEqual(await late(changed), ["kept"]);
+  const erased = await changed.command(["history", "erase", "private"]);
+  assert.deepEqual([erased.code, erased.output.includes(`remain in ${folderOf(old[0])}`)], [1, true], erased.output);
   await service.healthy();
   for (const instance of [old[1], changed]) await instance.stop();
 

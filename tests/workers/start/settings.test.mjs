@@ -87,5 +87,7 @@ describe("settings", { concurrency: 2 }, () => {
     assert.match(refused.output, /add --start/);
     assert.match(shown.output, /^connections = 1000000$/m);
     assert.match(shown.output, /query:roomId/);
+    assert.match(shown.output, /^# each start chooses store\.dir$/m);
+    assert.doesNotMatch(shown.output, /starling-data|^(admin_)?listen =/m);
   });
 });

@@ -7,14 +7,17 @@ use mesh::{room::RoomKey, slot::Retention as _};
 use persistence::{Retention, Window};
 
 use crate::{
+    config::NodeConfig,
+    files::private_store::Claim,
     policy::{Policy, recovery::RECORD_TTL},
     state::{replicated_set::ReplicatedSet as _, settings::SharedSettings, tombstones::Tombstones},
 };
 
 /// The source of the rooms' limits.
 pub(super) enum StoreRetention {
-    /// The store opens before the node's state exists, and may have to make room at once.
-    Starting(Box<Policy>),
+    /// The store opens before the node's state exists, and may have to make room at once. The duration is
+    /// [`claimed_ttl`].
+    Starting(Box<Policy>, Duration),
     Running(SharedSettings, Arc<Tombstones>),
 }
 
@@ -25,22 +28,25 @@ impl Retention for StoreRetention {
             return vec![Window::new(usize::MAX, Duration::MAX)];
         }
         match self {
-            StoreRetention::Starting(policy) => windows(policy, &room),
+            StoreRetention::Starting(policy, _) => windows(policy, &room),
             StoreRetention::Running(live, _) => windows(&live.load().policy, &room),
         }
     }
 
     fn longest_ttl(&self) -> Duration {
         match self {
-            StoreRetention::Starting(policy) => policy.longest_ttl(),
+            StoreRetention::Starting(policy, claimed) => policy.longest_ttl().max(*claimed),
             // A worker can request a longer recovery window at any time, which the store's policy allows for.
-            StoreRetention::Running(live, _) => live.load().store_policy().longest_ttl(),
+            StoreRetention::Running(live, _) => {
+                let settings = live.load();
+                settings.store_policy().longest_ttl().max(claimed_ttl(&settings.config))
+            }
         }
     }
 
     fn is_expendable(&self, room: &[u8]) -> bool {
         RoomKey::from_bytes(Bytes::copy_from_slice(room)).is_some_and(|room| match self {
-            StoreRetention::Starting(policy) => policy.is_replay_room(&room),
+            StoreRetention::Starting(policy, _) => policy.is_replay_room(&room),
             StoreRetention::Running(live, _) => live.load().policy.is_replay_room(&room),
         })
     }
@@ -51,6 +57,11 @@ impl Retention for StoreRetention {
             tombstones.all().into_iter().map(|(namespace, room, time_ms)| (RoomKey::new(&namespace, &room), time_ms));
         keyed.map(|(room, time_ms)| (room.slot(), room.as_bytes().clone(), time_ms)).collect()
     }
+}
+
+/// For how long the private folder keeps events. It falls when the application's port confirms a shorter `ttl`.
+pub(super) fn claimed_ttl(config: &NodeConfig) -> Duration {
+    config.private_store().filter(|_| config.has_history()).map_or(Duration::ZERO, Claim::ttl)
 }
 
 /// The room's history, and the messages that a session can have missed.

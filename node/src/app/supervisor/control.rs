@@ -33,8 +33,7 @@ use super::{
     objections, own_processes,
     ports::{self, Ports},
     site::{self, Action, Site},
-    stock,
-    storage::PortCheck,
+    stock, storage,
 };
 use crate::{
     links::vetting::Vetting, logging::log_limit::warn_limited, net::dual_stack::Binding, runtime::clock,
@@ -84,7 +83,6 @@ pub(super) struct Control {
     executions: Mutex<HashMap<String, Weak<Members>>>,
     /// The namespace in which the application last had a `connection` listener: `/`, `*` for another, or none.
     connection_listener: Mutex<Option<&'static str>>,
-    port_check: PortCheck,
 }
 
 impl Control {
@@ -94,7 +92,6 @@ impl Control {
             listener: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
             executions: Mutex::default(),
             connection_listener: Mutex::default(),
-            port_check: PortCheck::default(),
         })
     }
 
@@ -248,14 +245,14 @@ impl Control {
         let bindings: Vec<Binding> = addresses.into_iter().map(Binding::from).collect();
         bindings.iter().try_for_each(|binding| ports::check_admin_port(node, binding.address))?;
         let numbers = Vec::from_iter(bindings.iter().map(|binding| binding.address.port()));
-        self.port_check.check(node, &numbers)?;
+        storage::check_ports(node, &numbers)?;
         if replace {
             site.clear_bindings();
         }
         if let Err(error) = self.ports().listen(site, &bindings).await {
             return Ok(format!("failed {} {error}\n", error.raw_os_error().unwrap_or_default()));
         }
-        self.port_check.record(node, numbers);
+        storage::record_ports(node, &numbers);
         if replace {
             self.ports().close_unused().await;
         }

@@ -2,8 +2,6 @@
 //!
 //! Invariant: only the first port of a start can be refused. The service that then runs may move to any port.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
 use anyhow::bail;
 
 use crate::{
@@ -11,51 +9,33 @@ use crate::{
     state::NodeState,
 };
 
-/// Compares the application's ports with those that its private folder has recorded.
-#[derive(Default)]
-pub(super) struct PortCheck {
-    has_passed: AtomicBool,
+/// Fails if the private folder has the events of a service that listened on none of these ports.
+pub(super) fn check_ports(node: &NodeState, ports: &[u16]) -> Result<(), String> {
+    let settings = node.settings();
+    let (Some(claim), Some(port)) = (settings.config.private_store(), ports.first()) else { return Ok(()) };
+    let has_events = || node.store.inventory().values().any(|slot| slot.last > 0);
+    let Some(earlier) = claim.other_port(ports).filter(|_| has_events()) else { return Ok(()) };
+    Err(format!(
+        "the application listens on port {port}, but {} has the history of a service on port {earlier}: set \
+         STARLING_STORE__DIR (store.dir) to that folder if it is the same service, and otherwise to another",
+        claim.path().display()
+    ))
 }
 
-impl PortCheck {
-    /// Fails if the folder has the events of a service that listened on none of these ports.
-    pub(super) fn check(&self, node: &NodeState, ports: &[u16]) -> Result<(), String> {
-        let settings = node.settings();
-        let Some(folder) = settings.config.private_store().filter(|_| !self.has_passed.load(Relaxed)) else {
-            return Ok(());
-        };
-        let recorded = folder.record().ports;
-        let is_foreign = !ports.iter().any(|port| recorded.contains(port))
-            && node.store.inventory().values().any(|slot| slot.last > 0);
-        let (Some(earlier), Some(port), true) = (recorded.first(), ports.first(), is_foreign) else { return Ok(()) };
-        Err(format!(
-            "the application listens on port {port}, but {} has the history of a service on port {earlier}: set \
-             STARLING_STORE__DIR (store.dir) to that folder if it is the same service, and otherwise to another",
-            folder.path().display()
-        ))
-    }
-
-    /// Records the ports on which the node listens for the application. This blocks if they have changed.
-    pub(super) fn record(&self, node: &NodeState, mut ports: Vec<u16>) {
-        let settings = node.settings();
-        let Some(folder) = settings.config.private_store() else { return };
-        let mut record = folder.record();
-        if self.has_passed.swap(true, Relaxed) {
-            ports.extend(&record.ports);
-        }
-        ports.sort_unstable();
-        ports.dedup();
-        record.ports = ports;
-        if let Err(error) = folder.save(&record) {
-            tracing::warn!(%error, "cannot record the application's port in {}", folder.path().display());
-        }
+/// Records the ports on which the node listens for the application. This blocks if they have changed.
+pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
+    if let Some(claim) = node.settings().config.private_store()
+        && let Err(error) = claim.confirm(ports)
+    {
+        tracing::warn!(%error, "cannot record the application's port in {}", claim.path().display());
     }
 }
 
 /// Fails if the start would leave the events of an earlier command behind. A peer that serves has them too.
 pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
     let settings = node.settings();
-    let other = settings.config.launch.as_ref().and_then(|launch| launch.store.of_other_command.as_ref());
+    let place = settings.config.launch.as_ref().map(|launch| &launch.store);
+    let other = place.filter(|place| place.is_new_command).and_then(|place| place.of_other_commands.first());
     let Some(folder) = other.filter(|_| !node.health.has_serving_peer()) else { return Ok(()) };
     bail!(
         "this command would start an empty history, and {} has events of another command in this directory: set \

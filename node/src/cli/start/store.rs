@@ -13,6 +13,7 @@ use std::{
     ffi::OsString,
     fs,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -58,14 +59,16 @@ pub(super) fn place(configured: &NodeConfig, launch: &mut Launch) -> Result<(), 
         |folder: &PrivateStore| !has_disk || folder.path().canonicalize().ok() != store.dir.canonicalize().ok();
     let is_needed = configured.has_history() || is_set("store.kind") || !store.sync_namespaces.is_empty();
     let wants_folder = !is_decided && (is_needed || has_disk);
-    let mut has_events = false;
+    let mut has_own_events = false;
     if let Ok(Home { folder, directory, port_variable }) = &home {
-        let own = (!wants_folder).then(|| folder.clone());
-        let unused = folder.siblings(directory, port_variable).into_iter().chain(own).filter(is_other);
-        launch.store.deleted = unused.filter(delete_if_expired).map(|it| it.path().to_owned()).collect();
-        has_events = is_other(folder) && is_idle_with_events(folder);
+        let siblings = Vec::from_iter(folder.siblings(directory, port_variable).into_iter().filter(is_other));
+        let own = Some(folder).filter(|folder| !wants_folder && is_other(folder));
+        let path = |folder: &PrivateStore| folder.path().to_owned();
+        launch.store.deleted = siblings.iter().chain(own).filter(|it| delete_if_expired(it)).map(path).collect();
+        launch.store.of_other_commands = siblings.iter().filter(|it| has_events(it)).map(path).collect();
+        has_own_events = is_other(folder) && is_idle_with_events(folder);
     }
-    if wants_folder || (has_events && !is_decided) {
+    if wants_folder || (has_own_events && !is_decided) {
         let claimed = home.as_ref().map_err(|why| format!("{why:#}"));
         match claimed.and_then(|home| home.claim(configured, launch).map_err(|why| format!("{why:#}"))) {
             Ok(()) => return Ok(()),
@@ -76,7 +79,7 @@ pub(super) fn place(configured: &NodeConfig, launch: &mut Launch) -> Result<(), 
         }
         set_default(launch, "store.kind", "memory");
     }
-    launch.store.unused = home.ok().filter(|_| has_events).map(|home| home.folder.path().to_owned());
+    launch.store.unused = home.ok().filter(|_| has_own_events).map(|home| home.folder.path().to_owned());
     Ok(())
 }
 
@@ -105,22 +108,21 @@ impl Home {
             let is_same = earlier.cluster.is_empty() || earlier.cluster.iter().any(|it| record.cluster.contains(it));
             ensure!(is_same || !has_events(folder), "{name} belongs to a cluster with another name and another secret");
         }
-        let mut earlier_ttl = Duration::ZERO;
+        let (mut ttl, mut earlier_ttl) = (earlier.ttl, Duration::ZERO);
         if configured.has_history() {
-            (record.ttl, record.expiry) = (history_ttl(configured), None);
-            let is_new = earlier.ports.is_empty() && (earlier.port_variable.is_some() || earlier.ttl.is_zero());
-            let siblings = if is_new { folder.siblings(&self.directory, &self.port_variable) } else { Vec::new() };
-            launch.store.of_other_command = siblings.into_iter().find(has_events).map(|it| it.path().to_owned());
+            (ttl, record.expiry) = (history_ttl(configured), None);
+            launch.store.is_new_command =
+                earlier.ports.is_empty() && (earlier.port_variable.is_some() || earlier.ttl.is_zero());
         } else {
             record.expiry = folder.expiry();
             if record.expiry.is_some_and(|expiry| expiry > now()) {
-                earlier_ttl = record.ttl;
+                earlier_ttl = ttl;
             }
         }
-        folder.claim(&self.directory, &record).with_context(|| format!("cannot write to {name}"))?;
+        let claim = folder.claim(&self.directory, record, ttl).with_context(|| format!("cannot write to {name}"))?;
         set_default(launch, "store.kind", "sled");
         set_default(launch, "store.dir", name);
-        (launch.store.private, launch.store.earlier_ttl) = (Some(folder.clone()), earlier_ttl);
+        (launch.store.private, launch.store.earlier_ttl) = (Some(Arc::new(claim)), earlier_ttl);
         Ok(())
     }
 }
