@@ -16,14 +16,18 @@ import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
  * @property {"node" | "musl" | "python"} runtime The tag of an image of xtask/src/k8s/application.rs.
  * @property {string} [version] See tests/instances/server.mjs.
  * @property {number} [replicas]
- * @property {string[]} [replay] The chart's value `application.replay`.
+ * @property {string[]} [replay] The events of `--replay`.
  * @property {boolean} [balance] The chart's value of that name.
+ * @property {boolean} [isReadOnly] Whether the root of the Deployment's container is read-only.
+ * @property {Record<string, string>} [variables] Further variables of the application's container.
  */
 
 /** Six pods must fit on one small machine. */
 const RESOURCES = { requests: { cpu: "200m", memory: "128Mi" }, limits: { memory: "1Gi" } };
 /** The trials require that no client misses an event. */
 const FLAGS = ["--recover"];
+/** The only folder to which a container with a read-only root can write. */
+export const WRITABLE = "/writable";
 
 export class Unedited extends Installation {
   userCount = 30;
@@ -49,12 +53,12 @@ export class Unedited extends Installation {
   /** @param {Partial<Release>} changes */
   update(changes) {
     this.#release = { ...this.#release, ...changes };
-    const { workload, runtime, version = "1", replicas = 3, replay = [] } = this.#release;
+    const { workload, runtime, version = "1", replicas = 3, replay = [], variables } = this.#release;
     this.replicas = replicas;
     const application = {
       image: `chat:${runtime}`,
       command: runtime === "python" ? ["python", "server.py"] : ["node", "server.mjs"],
-      env: [{ name: "VERSION", value: version }],
+      env: Object.entries({ VERSION: version, ...variables }).map(([name, value]) => ({ name, value })),
       resources: RESOURCES,
     };
     return workload === "statefulset" ? this.#applyChart({ ...application, replay, flags: FLAGS }) : this.#applyDeployment(application);
@@ -76,7 +80,13 @@ export class Unedited extends Installation {
     const { initContainers, containers } = spec.template.spec;
     spec.replicas = this.replicas;
     initContainers[0].image = this.settings.cluster.images.current;
-    containers[0].command.splice(-1, 0, ...FLAGS);
+    const { replay = [], isReadOnly } = this.#release;
+    containers[0].command.splice(-1, 0, ...FLAGS, ...replay.map((name) => `--replay=${name}`));
+    if (isReadOnly) {
+      containers[0].securityContext = { readOnlyRootFilesystem: true };
+      containers[0].volumeMounts.push({ name: "writable", mountPath: WRITABLE });
+      spec.template.spec.volumes.push({ name: "writable", emptyDir: {} });
+    }
     Object.assign(containers[0], fields, { args: command, env: [...containers[0].env, ...env] });
     return this.apply({ apiVersion: "v1", kind: "List", items });
   }

@@ -3,6 +3,7 @@
 import { io } from "socket.io-client";
 import { STORED_ROOM } from "../../support/load/recovering.mjs";
 import { check, seconds, sum, waitFor } from "../../support/report.mjs";
+import { WRITABLE } from "../unedited.mjs";
 import { isEven } from "./scaling.mjs";
 import { checkVersions, withUsers } from "./workers.mjs";
 
@@ -70,6 +71,23 @@ async function checkReplay(installation, earlier, when) {
   check(whole === visits.length, `${when}, ${whole} of ${visits.length} late clients received ${earlier} old events`);
 }
 
+/** @param {Unedited} installation */
+async function addHistoryUnderReadOnlyRoot(installation) {
+  const { pods } = installation;
+  await installation.update({ replay: ["event"] });
+  const { pod } = await pods.nextFailure();
+  const last = (await installation.kubectl("logs", pod)).trim().split("\n").at(-1);
+  check(last.includes('store.kind = "memory"'), `without a folder, the new pod is refused: ${last}`);
+  check(pods.all().filter(({ ready }) => ready).length === 3, "the three old pods serve meanwhile");
+  await deploy(installation, { variables: { STARLING_STORE__DIR: `${WRITABLE}/store` } });
+  check(pods.takeFailures().every((failure) => failure.pod === pod), "no other pod has failed");
+  await checkReplay(installation, 0, "with a folder");
+  await deploy(installation, { version: "2" });
+  await checkReplay(installation, 1, "after a rollout");
+  const log = await installation.kubectl("logs", pods.all()[0].name);
+  check(log.includes(`the history is in ${WRITABLE}/store`), "the history is in that folder");
+}
+
 /** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Load} load */
 async function checkHistory(installation, load) {
   await stopAndStart(installation);
@@ -133,6 +151,12 @@ export const trials = [
       await stopAndStart(installation);
       await checkReplay(installation, 3, "after a stop of all pods");
     },
+  },
+  {
+    name: "image-read-only",
+    summary: "a Deployment with a read-only root is refused --replay until it has a folder, and then keeps its history there",
+    install: { workload: "deployment", runtime: "node", isReadOnly: true },
+    run: addHistoryUnderReadOnlyRoot,
   },
   {
     name: "image-balance",

@@ -270,7 +270,7 @@ pub(crate) struct Replay {
 /// Options of `cargo xtask trial replay-memory`.
 #[derive(Args, Serialize)]
 pub(crate) struct ReplayMemory {
-    /// Instances of the service. One stores on disk, and a cluster in memory.
+    /// Instances of the service.
     #[arg(long, default_value_t = 1)]
     instances: u32,
     /// The memory of each node and its application together, in MiB.
