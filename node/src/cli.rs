@@ -12,6 +12,7 @@
 mod admin_client;
 pub(crate) mod archive;
 mod bootstrap;
+mod check;
 mod config;
 mod console;
 mod copy;
@@ -92,6 +93,8 @@ enum Command {
     Serve(ServeArgs),
     /// Run a Socket.IO application with its own ports, headers and adapter, as in `starling start -- node server.js`.
     Start(start::StartArgs),
+    /// Try an application on two processes and through one deploy, with its real page; exits 4 at a fault.
+    Check(check::CheckArgs),
     /// Deploy: stop the application and start it again, while requests wait; exits 0 if it serves.
     Restart(reload::ReloadArgs),
     /// Deploy an application that can run twice: start its new processes while the old ones serve.
@@ -362,7 +365,8 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
         Command::Serve(arguments) => {
             return run_serve(sources::load(&arguments, overrides).and_then(NodeConfig::refuse_split), serve);
         }
-        Command::Start(arguments) => return run_serve(start::load(arguments, overrides), serve),
+        Command::Start(arguments) => return run_serve(start::load(arguments, None, overrides), serve),
+        Command::Check(arguments) => check::run(arguments, overrides, serve),
         Command::Restart(arguments) => reload::run(arguments, true),
         Command::Reload(arguments) => reload::run(arguments, false),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),

@@ -31,6 +31,7 @@
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
 //! | `census` | Which workers have those keys, on all nodes |
+//! | `memberships` | A count of the memberships in the application's rooms |
 //! | `external` | Where the HTTP API and the Redis bridge have sent events |
 //! | `batch` | What a link passes to a shard |
 //! | `room_index` | Which shards may have members of a room |
@@ -55,6 +56,7 @@ mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;
 pub(crate) mod losses;
+pub(crate) mod memberships;
 pub(crate) mod notices;
 mod output;
 pub(crate) mod pacing;

@@ -21,6 +21,8 @@
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all runners and of one |
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
+//! | `summary`, `lost_rooms`, `faults` | The verdict of a deploy: its counts, the rooms that clients have lost, and the events that fail |
+//! | `check` | The steps of `starling check` |
 //! | `stragglers` | The processes that were too slow for their reload |
 //! | `local_socket` | Lets a command find the application, and pass it variables |
 //! | `signals` | The signals that stop the command, and those for the application |
@@ -32,6 +34,7 @@
 
 mod adapter;
 mod adoption;
+mod check;
 mod claims;
 mod control;
 mod deploy;
@@ -42,9 +45,11 @@ mod environment;
 mod exclusive;
 mod execution;
 mod facts;
+mod faults;
 mod group;
 mod input;
 mod local_socket;
+mod lost_rooms;
 mod members;
 mod objections;
 mod output;
@@ -160,6 +165,7 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
         never = run_stragglers => match never {},
         never = control.serve() => match never {},
         never = local_socket::serve(context, &environment) => match never {},
+        never = check::run(context, environment.processes()) => match never {},
         never = deploy::serve(&launcher, &senders) => match never {},
     }
 }

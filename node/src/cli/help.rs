@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Each heading with its commands, the everyday ones first.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Everyday commands", &["start", "restart", "reload", "status", "console", "trace"]),
+    ("Everyday commands", &["start", "check", "restart", "reload", "status", "console", "trace"]),
     ("Commands for rooms and clients", &["top", "rooms", "sockets", "tap", "publish", "explain", "token"]),
     ("Commands for operators", &["config", "doctor", "history", "drain", "rebalance", "bootstrap"]),
     ("Commands that run nodes in other ways", &["dev", "serve"]),

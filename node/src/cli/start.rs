@@ -14,7 +14,7 @@ use std::{
 use clap::Args;
 
 use super::{ServeArgs, sources};
-use crate::config::{AdapterMode, Code, Flag, Launch, NodeConfig, Problem, Raw, commands};
+use crate::config::{AdapterMode, CheckRun, Code, Flag, Launch, NodeConfig, Problem, Raw, commands};
 
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
@@ -57,8 +57,14 @@ pub(super) struct StartArgs {
     command: Vec<OsString>,
 }
 
+impl StartArgs {
+    pub(super) fn command(&self) -> &[OsString] {
+        &self.command
+    }
+}
+
 /// The configuration of a node that starts the application.
-pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
+pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
     let serve = ServeArgs { config: arguments.config, ..ServeArgs::default() };
     let mut sources = sources::gather(&serve);
     if !arguments.replay.is_empty() {
@@ -73,10 +79,23 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
     let StartArgs { port, adapter, local_server: local_servers, workers: processes, recover, resume, .. } = arguments;
     let mut command = arguments.command.into_iter();
     let (program, arguments) = (command.next().unwrap_or_default(), command.collect());
-    let launch =
-        Launch { program, arguments, processes, recover, resume, adapter, local_servers, port, ..Launch::default() };
+    let launch = Launch {
+        program,
+        arguments,
+        processes,
+        recover,
+        resume,
+        adapter,
+        local_servers,
+        port,
+        check,
+        ..Launch::default()
+    };
     let [client, admin] = free_addresses()?;
     let loaded = commands::load_start(launch, [&client, &admin], &mut sources, overrides).and_then(|config| {
+        if config.check_run().is_some() {
+            return Ok(config);
+        }
         let mut launch = config.launch.clone().unwrap_or_default();
         store::place(&config, &mut launch).map_err(|problem| vec![problem])?;
         launch.keep_stored_number(&NodeConfig::load_for(Some(launch.clone()), &sources, overrides)?);

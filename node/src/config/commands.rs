@@ -6,7 +6,7 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
-use super::{Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Role, Sources};
+use super::{CheckRun, Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Role, Sources};
 
 pub(crate) const START: &str = "starling start";
 /// Without a configuration file, the application's output comes first.
@@ -23,7 +23,10 @@ pub(crate) fn load_start(
     overrides: &str,
 ) -> Result<NodeConfig, Vec<Problem>> {
     sources.flags.push(flag(START, "workers.enabled", "true"));
-    if sources.file.is_none() {
+    if launch.check.is_some() {
+        sources.environment.retain(|(name, _)| !CheckRun::ignores_variable(name));
+        launch.defaults.extend([flag(START, "log.filter", "warn"), flag(START, "store.kind", "memory")]);
+    } else if sources.file.is_none() {
         launch.defaults.push(flag(START, "log.filter", QUIET_LOG));
         if sources.variable("STARLING_STORE__DIR").is_none() {
             launch.defaults.push(flag(START, "store.kind", "memory"));

@@ -28,7 +28,7 @@ pub(crate) struct Instance {
 impl Launch {
     /// Makes the node an [`Instance`] if it is in a cluster, and adds the defaults that the variables give.
     pub(crate) fn join_instances(&mut self, sources: &Sources, overrides: &str) -> Result<(), Problem> {
-        let configured = NodeConfig::unchecked(sources, overrides);
+        let configured = NodeConfig::unchecked(self, sources, overrides);
         let hosts = items_of(sources.variable(VARIABLE).unwrap_or_default()).flat_map(str::split_whitespace);
         let hosts = hosts.map(parse_host).collect::<Result<Vec<_>, _>>()?;
         let secret = ClusterSecret::read(sources)?;

@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Flag, HttpOptions, NodeConfig, Origin, Problem, Role, Sources, defaults, instances::Instance, key::Diagnostics,
-    source,
+    CheckRun, Flag, HttpOptions, NodeConfig, Origin, Problem, Role, Sources, defaults, instances::Instance,
+    key::Diagnostics, source,
 };
 use crate::{files::private_store::Claim, net::address};
 
@@ -40,6 +40,8 @@ pub(crate) struct Launch {
     /// The application's options for which the node has no keys.
     pub(crate) http_options: HttpOptions,
     pub(crate) store: StorePlace,
+    /// Set under `starling check`.
+    pub(crate) check: Option<CheckRun>,
 }
 
 /// What the command has found when it placed the store.
@@ -179,8 +181,8 @@ impl NodeConfig {
     }
 
     /// What the operator has configured, without dependent defaults or validation.
-    pub(super) fn unchecked(sources: &Sources, overrides: &str) -> NodeConfig {
-        let (mut config, mut set) = (defaults::defaults(sources), Diagnostics::default());
+    pub(super) fn unchecked(launch: &Launch, sources: &Sources, overrides: &str) -> NodeConfig {
+        let (mut config, mut set) = (defaults::defaults(sources), Diagnostics::new(Some(launch)));
         source::apply(sources, overrides, &mut config, &mut set);
         NodeConfig { origins: set.origins, ..config }
     }
@@ -192,7 +194,7 @@ impl NodeConfig {
         overrides: &str,
     ) -> Result<NodeConfig, Vec<Problem>> {
         let Some(launch) = launch else { return NodeConfig::load(sources, overrides) };
-        let set = NodeConfig::unchecked(sources, overrides);
+        let set = NodeConfig::unchecked(&launch, sources, overrides);
         let unset = launch.defaults.iter().chain(&launch.adopted).filter(|flag| !set.origins.contains_key(flag.path));
         let flags = sources.flags.iter().chain(unset).cloned().collect();
         let loaded = NodeConfig::build(Some(launch), &Sources { flags, ..sources.clone() }, overrides)?;

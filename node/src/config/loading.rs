@@ -24,9 +24,9 @@ impl NodeConfig {
         overrides: &str,
     ) -> Result<NodeConfig, Vec<Problem>> {
         let mut config = NodeConfig { launch, overrides: overrides.to_owned(), ..defaults::defaults(sources) };
-        let mut diagnostics = Diagnostics::default();
+        let mut diagnostics = Diagnostics::new(config.launch.as_ref());
         let is_readable = source::apply(sources, overrides, &mut config, &mut diagnostics);
-        let Diagnostics { origins, mut problems } = diagnostics;
+        let Diagnostics { origins, mut problems, .. } = diagnostics;
         config.origins = origins;
         spelling::normalize(&mut config);
         let mesh_port = config.cluster.mesh_listen.port();

@@ -14,6 +14,7 @@
 //! | `sockets/` | Admission, rooms, late joins and closing |
 //! | `recovery/` | Gives a client that has reconnected its session |
 //! | `moves/` | Moves connections between workers |
+//! | `memberships` | Counts the memberships for the verdict of a deploy |
 //! | `admit` | Handles a worker's `ADMIT` |
 //! | `uplink` | Passes a client's packets to its worker |
 //! | `executor` | Applies one operation of a worker |
@@ -27,6 +28,7 @@ mod delivery;
 pub(crate) mod driver;
 mod executor;
 pub(crate) mod host;
+mod memberships;
 pub(crate) mod moves;
 pub(crate) mod ordering;
 pub(crate) mod recovery;

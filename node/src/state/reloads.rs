@@ -70,7 +70,7 @@ pub(crate) struct ReloadReport {
     /// What the reload is waiting for, as text for the operator.
     #[serde(default)]
     pub(crate) progress: String,
-    /// What the operator should know about a new process that was accepted.
+    /// What the operator should know about a new process that was accepted, such as lost rooms and failing events.
     pub(crate) warning: Option<String>,
     /// What the reload has done to the clients. Null while it is running.
     pub(crate) summary: Option<DeploySummary>,
@@ -95,6 +95,15 @@ pub(crate) struct DeploySummary {
     pub(crate) refused: u64,
     /// The HTTP requests that received a status of 500 or above.
     pub(crate) failed_requests: u64,
+    /// The HTTP requests whose client left before the response began.
+    #[serde(default)]
+    pub(crate) abandoned_requests: u64,
+    /// The memberships of sockets in the application's rooms, at the start.
+    #[serde(default)]
+    pub(crate) memberships_before: u64,
+    /// The same at the end. It is 0 until the figures are final.
+    #[serde(default)]
+    pub(crate) memberships_after: u64,
     /// Whether a stock server has served before or after the deploy. The figures then lack its clients and requests.
     #[serde(default)]
     pub(crate) stock: bool,
@@ -113,7 +122,15 @@ impl fmt::Display for DeploySummary {
         if self.not_recovered > 0 {
             write!(f, "{} not recovered, ", self.not_recovered)?;
         }
-        write!(f, "{} refused; failed requests: {}", self.refused, self.failed_requests)
+        write!(f, "{} refused; ", self.refused)?;
+        if self.settled && self.memberships_before > 0 {
+            write!(f, "room memberships: {} before, {} after; ", self.memberships_before, self.memberships_after)?;
+        }
+        write!(f, "failed requests: {}", self.failed_requests)?;
+        if self.abandoned_requests > 0 {
+            write!(f, "; abandoned requests: {}", self.abandoned_requests)?;
+        }
+        Ok(())
     }
 }
 
@@ -164,6 +181,7 @@ pub(crate) struct Reloads {
     /// The updates that no reload has used yet, with their tickets.
     offers: Mutex<VecDeque<(u64, Update)>>,
     failed_requests: AtomicU64,
+    abandoned_requests: AtomicU64,
     holds: Mutex<Vec<Weak<Instant>>>,
 }
 
@@ -178,6 +196,26 @@ impl Reloads {
     /// The requests for the application that have received a server error since the node started.
     pub(crate) fn failed_requests(&self) -> u64 {
         self.failed_requests.load(Relaxed)
+    }
+
+    /// Waits for the application's `response`. The HTTP server drops this future if the client leaves.
+    pub(crate) async fn count_if_abandoned<T>(&self, response: impl Future<Output = T>) -> T {
+        struct Waiting<'a>(&'a AtomicU64);
+
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.fetch_add(1, Relaxed);
+            }
+        }
+
+        let waiting = Waiting(&self.abandoned_requests);
+        let response = response.await;
+        std::mem::forget(waiting);
+        response
+    }
+
+    pub(crate) fn abandoned_requests(&self) -> u64 {
+        self.abandoned_requests.load(Relaxed)
     }
 
     /// Sets the final summary of the reload that ended last, and adds `advice` to its warning.

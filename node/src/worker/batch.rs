@@ -24,6 +24,7 @@ use super::{
     exception::Exception,
     external::Addressees,
     link::{Link, LinkId},
+    memberships::Memberships,
     room_index::Wildcard,
     values::Write,
     verdict::Verdict,
@@ -57,6 +58,8 @@ pub(crate) enum WorkerMessage {
     /// Requests the keys that the shard's connections have at these workers.
     ListKeys(Vec<LinkId>, mpsc::UnboundedSender<Holdings>),
     Census(Arc<Census>),
+    /// Requests a count of the memberships on the shard.
+    CountMemberships(mpsc::UnboundedSender<Memberships>),
     /// Events that another node has sent to these sockets may be lost.
     Undelivered(Arc<Addressees>),
     /// The node has compared its removals with those of its peers.

@@ -80,10 +80,13 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         node.reloads.update(|report| report.directory = directory.display().to_string());
         let command = if options.strategy == Strategy::Restart { "restart" } else { "reload" };
         node.trace.add(Note::general(Kind::Deploy, &format!("a {command} has begun")));
-        let count = Count::begin(node);
+        let mut count = Count::begin(node).await;
         let has_peers = node.workers.links().iter().any(|link| link.is_foreign() && link.is_open());
         let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, runners).await.err();
+        if failure.is_none() {
+            count.note_replaced();
+        }
         // After a failed restart, requests wait at the old addresses for the next process.
         if failure.is_none() || options.strategy == Strategy::StartFirst {
             launcher.ports().close_unused().await;
@@ -103,14 +106,14 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
                 (report.error, report.output) = (Some(reason), output);
             }
         });
-        tokio::select! {
-            () = count.settled() => {}
-            () = until(|| node.reloads.report(None).is_some_and(|next| next.running)) => {}
-        }
+        let findings = tokio::select! {
+            findings = count.settle() => findings,
+            () = until(|| node.reloads.report(None).is_some_and(|next| next.running)) => Vec::new(),
+        };
         let summary = count.summary(true);
         let advice = count.advice().inspect(|advice| tracing::warn!("{advice}"));
         let for_cluster = (has_peers && options.strategy == Strategy::Restart).then(|| HOLDS_VISITORS.to_owned());
-        node.reloads.settle(summary, advice.into_iter().chain(for_cluster));
+        node.reloads.settle(summary, findings.into_iter().chain(advice).chain(for_cluster));
         node.trace.add(Note::general(Kind::Deploy, &format!("the {command} {result}; {summary}")));
     }
 }

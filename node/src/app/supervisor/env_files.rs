@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{environment::Environment, group::Processes, members::Members, objections, preload, workers::Workers};
 use crate::{
-    config::{NodeConfig, SECRET_VARIABLES, variable_meant_by},
+    config::{CheckRun, NodeConfig, SECRET_VARIABLES, variable_meant_by},
     platform,
     state::NodeState,
 };
@@ -57,6 +57,7 @@ pub(super) fn check_loaded(node: &NodeState, members: &Members, names: &[String]
 /// Lists the node's settings among `names` that it does not have.
 fn lacking<'a>(config: &NodeConfig, names: impl IntoIterator<Item = &'a String>) -> String {
     let lacked = |name: &String| match name.as_str() {
+        _ if config.check_run().is_some() && CheckRun::ignores_variable(name) => None,
         "STARLING_CLUSTER" => (!config.has_mesh()).then(|| name.clone()),
         _ if SECRET_VARIABLES.contains(&name.as_str()) => (!config.has_mesh()).then(|| name.clone()),
         _ => variable_meant_by(name).filter(|meant| config.sources.environment.iter().all(|(set, _)| set != meant)),

@@ -18,7 +18,7 @@ use tokio::process::Command;
 
 use super::{directory, facts, own_processes, preload, private_port::PrivatePort};
 use crate::{
-    config::{AdapterMode, Launch, NodeConfig, Role, SECRET_VARIABLES, read_api_key},
+    config::{AdapterMode, CheckRun, Launch, NodeConfig, Role, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
 };
 
@@ -52,12 +52,18 @@ impl Environment {
         let aliases = directory::aliases(&first);
         let followed = directory::choose(&first, env::var_os("PWD").map(PathBuf::from), &aliases);
         let folders = Folders { followed, running: first.clone(), aliases };
-        let source = Mutex::new(Source { folders, variables: env::vars_os().collect() });
+        let is_ignored = |name: &OsStr| launch.check.is_some() && name.to_str().is_some_and(CheckRun::ignores_variable);
+        let variables = env::vars_os().filter(|(name, _)| !is_ignored(name)).collect();
+        let source = Mutex::new(Source { folders, variables });
         Ok(Environment { launch, first, source, omits_preload: AtomicBool::default() })
     }
 
     pub(super) fn processes(&self) -> u16 {
         self.launch.processes
+    }
+
+    pub(super) fn check_run(&self) -> Option<&CheckRun> {
+        self.launch.check.as_ref()
     }
 
     pub(super) fn folders(&self) -> Folders {
@@ -144,7 +150,11 @@ impl Environment {
         }
         let options = [("STARLING_RECOVER", launch.recover), ("STARLING_RESUME", launch.resume)];
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
-        command.env("STARLING_URL", format!("http://{admin}")).env("STARLING_KEY", worker_key(config)?);
+        for (name, value) in [("URL", format!("http://{admin}")), ("KEY", worker_key(config)?)] {
+            command.env(format!("STARLING_{name}"), &value);
+            // A script, an environment file or an emitter's options may name a running cluster.
+            command.envs(launch.check.as_ref().map(|_| (format!("STARLING_RUN_CHECK_{name}"), value)));
+        }
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
         add_settings(&mut command, config, launch);
         let port = config.workers.serve_http.then(PrivatePort::reserve).transpose().context("no port is free")?;
@@ -152,7 +162,7 @@ impl Environment {
             add_ports(&mut command, config, port.address());
         }
         // The output is a pipe, which would otherwise be buffered and lose its colours.
-        let has_colour = io::stdout().is_terminal() && variable("NO_COLOR").is_none();
+        let has_colour = launch.check.is_none() && io::stdout().is_terminal() && variable("NO_COLOR").is_none();
         let wanted = [("PYTHONUNBUFFERED", true), ("FORCE_COLOR", has_colour)];
         command.envs(wanted.iter().filter(|(name, is_on)| *is_on && variable(name).is_none()).map(|it| (it.0, "1")));
         if !self.omits_preload() {

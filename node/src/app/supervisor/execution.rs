@@ -107,7 +107,7 @@ impl<'a> Launcher<'a> {
         control: &'a Control,
         signals: &'a Signals,
     ) -> io::Result<Launcher<'a>> {
-        let input = Input::open(environment.processes())?;
+        let input = if environment.check_run().is_some() { Input::None } else { Input::open(environment.processes())? };
         Ok(Launcher { node, environment, control, signals, input, env_files: EnvFiles::default() })
     }
 
@@ -125,7 +125,8 @@ impl<'a> Launcher<'a> {
 
     /// Starts the process of the runner with this number. Its predecessor has requested `port`.
     pub(super) fn start(&self, runner: u16, port: Option<u16>) -> anyhow::Result<Execution<'a>> {
-        let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
+        let file = self.environment.check_run().map(|check| &check.output);
+        let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open(file)?);
         let (mut command, _private_port) = self.environment.command(&self.node.settings().config, &control, runner)?;
         command.envs(claims::variables(self.node, port)).envs(self.control.expected_listener());
         self.env_files.warn_if_unread(self.node, self.environment);

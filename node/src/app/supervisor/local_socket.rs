@@ -34,6 +34,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn serve(node: &NodeState, environment: &Environment) -> ! {
+    // No command may mistake a check for the instance that runs in the same folder.
+    if node.settings().config.check_run().is_some() {
+        std::future::pending::<!>().await;
+    }
     let listener = match bind() {
         Ok(listener) => listener,
         Err(error) => {

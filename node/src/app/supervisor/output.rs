@@ -4,7 +4,9 @@
 
 use std::{
     collections::VecDeque,
+    fs::File,
     io::{self, PipeWriter, Read, Write},
+    sync::Arc,
     thread,
 };
 
@@ -18,10 +20,14 @@ const LINE_CHARS: usize = 200;
 pub(super) struct Output(watch::Receiver<VecDeque<u8>>);
 
 impl Output {
-    /// Also returns the process's ends of the two pipes.
-    pub(super) fn open() -> io::Result<(Output, PipeWriter, PipeWriter)> {
+    /// Also returns the process's ends of the two pipes. With a `file`, both lead there.
+    pub(super) fn open(file: Option<&Arc<File>>) -> io::Result<(Output, PipeWriter, PipeWriter)> {
         let (tail, output) = watch::channel(VecDeque::new());
-        Ok((Output(output), pass(io::stdout(), tail.clone())?, pass(io::stderr(), tail)?))
+        let (stdout, stderr) = match file {
+            Some(file) => (pass(file.clone(), tail.clone())?, pass(file.clone(), tail)?),
+            None => (pass(io::stdout(), tail.clone())?, pass(io::stderr(), tail)?),
+        };
+        Ok((Output(output), stdout, stderr))
     }
 
     /// Completes when every process that has the pipes has ended, and its output has been passed on.

@@ -28,7 +28,9 @@ impl<'a> Ports<'a> {
         own.close(|held| is_in_the_way(held) && !self.is_requested(held)).await;
         apply_certificate(self.node, site, bindings);
         let mut further = bindings.iter().filter(|new| !overlap(new.address, client_port));
-        if let Err(error) = further.try_for_each(|binding| own.add(*binding)) {
+        // On a shared port, a check would take the visitors of a running instance.
+        let may_share = self.node.settings().config.check_run().is_none();
+        if let Err(error) = further.try_for_each(|binding| own.add(*binding, may_share)) {
             own.close(|held| bindings.contains(held) && !self.is_requested(held)).await;
             return Err(error);
         }

@@ -1,13 +1,22 @@
-//! Counts what a deploy has done to this node's clients.
+//! Counts what a deploy has done to this node's clients, and gives its verdict.
+//!
+//! Invariant: a finding is only a warning. It never fails a deploy, whose old processes are gone by then.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::workers::POLL_INTERVAL;
+use super::{
+    faults::Faults,
+    lost_rooms::{self, Loss},
+    workers::POLL_INTERVAL,
+};
 use crate::{
+    config::AdapterMode,
     metrics::{Label as _, RecoveryResult, Sent, WorkerHandshake, WorkerMove},
+    shard::context::Context,
     state::{NodeState, reloads::DeploySummary},
+    worker::memberships::Memberships,
 };
 
 /// A stock client reconnects within 1.5 s, so the count ends when none has returned for this long.
@@ -15,33 +24,87 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// So many refusals by the application, and one in twenty clients, may come from overload.
 const MANY_REFUSALS: u64 = 10;
+/// Users come and go, so this part of the memberships may be missing.
+const TOLERATED_LOSS: f64 = 0.1;
+/// Counting the memberships visits every socket.
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(500);
+/// How long events are watched after the clients' return.
+const FAULT_TIME: Duration = Duration::from_secs(3);
+/// Fewer faults of one event may be chance.
+const FAULTS_MIN: u64 = 3;
 
 pub(super) struct Count<'a> {
-    node: &'a NodeState,
+    node: &'a Context,
+    /// A check knows all its clients, tolerates no loss, and watches the events for longer by itself.
+    is_check: bool,
     clients: u64,
     without_socket: u64,
-    totals: [u64; 5],
+    totals: [u64; 6],
     refusals: u64,
     was_stock: bool,
+    is_replaced: bool,
+    before: Memberships,
+    after: Memberships,
+    faults: Faults<'a>,
 }
 
 impl<'a> Count<'a> {
-    pub(super) fn begin(node: &'a NodeState) -> Count<'a> {
+    pub(super) async fn begin(node: &'a Context) -> Count<'a> {
+        let before = lost_rooms::count(node).await.unwrap_or_default();
         Count {
             node,
+            is_check: node.settings().config.check_run().is_some(),
             clients: clients(node),
             without_socket: without_socket(node),
             totals: totals(node),
             refusals: application_refusals(node),
             was_stock: node.application.sharing().is_stock(),
+            is_replaced: false,
+            before,
+            after: Memberships::default(),
+            faults: Faults::begin(node),
         }
     }
 
+    /// Records that all processes have been replaced. A deploy that has failed gets no findings.
+    pub(super) fn note_replaced(&mut self) {
+        self.is_replaced = true;
+        self.faults.note_replaced();
+    }
+
+    /// Waits for the clients, their rooms and their first events. Logs and returns the findings.
+    pub(super) async fn settle(&mut self) -> Vec<String> {
+        let deadline = Instant::now() + WAIT_MAX;
+        self.count_rooms().await;
+        self.wait_for_clients(deadline).await;
+        let events_end = Instant::now() + FAULT_TIME;
+        self.count_rooms().await;
+        if !self.is_replaced {
+            return Vec::new();
+        }
+        while self.loss().is_some() && Instant::now() < deadline.max(events_end) {
+            sleep(RECOUNT_INTERVAL).await;
+            self.count_rooms().await;
+        }
+        let mut findings = Vec::new();
+        if !self.is_check && self.faults.are_possible() {
+            sleep_until(events_end).await;
+            findings = self.faults.findings(FAULTS_MIN);
+            findings.iter().for_each(|finding| tracing::warn!("after the deploy, {finding}"));
+        }
+        let lost = self.loss().map(|loss| format!("the clients did not return to {}: {}", loss.rooms(), self.remedy()));
+        if lost.is_some() && !self.is_check {
+            // The name of a room can be the id of a user's session, which must not reach the log.
+            tracing::warn!("after the deploy, the clients did not return to their rooms: {}", self.remedy());
+        }
+        lost.into_iter().chain(findings).collect()
+    }
+
     /// Completes when the clients have returned, or no more do.
-    pub(super) async fn settled(&self) {
-        let (start, mut most) = (Instant::now(), 0);
-        let mut last_return = start;
-        while most < self.clients && last_return.elapsed() < QUIET_TIME && start.elapsed() < WAIT_MAX {
+    async fn wait_for_clients(&self, deadline: Instant) {
+        let quiet_time = if self.is_check && self.is_replaced { WAIT_MAX } else { QUIET_TIME };
+        let (mut last_return, mut most) = (Instant::now(), 0);
+        while most < self.clients && last_return.elapsed() < quiet_time && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             let DeploySummary { clients_after, refused, .. } = self.summary(false);
             // A refused client can keep its connection. The others wait for a busy process.
@@ -49,6 +112,25 @@ impl<'a> Count<'a> {
             if clients_after > most || some_wait {
                 (most, last_return) = (most.max(clients_after), Instant::now());
             }
+        }
+    }
+
+    async fn count_rooms(&mut self) {
+        self.after = lost_rooms::count(self.node).await.unwrap_or_default();
+    }
+
+    fn loss(&self) -> Option<Loss<'_>> {
+        Loss::between(&self.before, &self.after, if self.is_check { 0.0 } else { TOLERATED_LOSS })
+    }
+
+    /// `--recover` is refused while the application keeps its adapter.
+    fn remedy(&self) -> &'static str {
+        let adapter = self.node.application.sharing().report(Instant::now().into_std()).and_then(|it| it.adapter);
+        let recovers = self.node.workers.links().iter().any(|link| !link.is_foreign() && link.hello().recover);
+        match (recovers || adapter.is_some_and(|adapter| adapter.mode == AdapterMode::Keep), self.is_check) {
+            (true, _) => "let the page join at each `connect`",
+            (false, true) => "let the page join at each `connect`, or check again with --recover",
+            (false, false) => "let the page join at each `connect`, or start with --recover",
         }
     }
 
@@ -66,7 +148,7 @@ impl<'a> Count<'a> {
 
     pub(super) fn summary(&self, settled: bool) -> DeploySummary {
         let totals = totals(self.node);
-        let [resumed, recovered, not_recovered, refused, failed_requests] =
+        let [resumed, recovered, not_recovered, refused, failed_requests, abandoned_requests] =
             std::array::from_fn(|at| totals[at] - self.totals[at]);
         let (clients_before, clients_after) = (self.clients, clients(self.node));
         DeploySummary {
@@ -78,6 +160,9 @@ impl<'a> Count<'a> {
             not_recovered,
             refused,
             failed_requests,
+            abandoned_requests,
+            memberships_before: self.before.total(),
+            memberships_after: self.after.total(),
             stock: self.was_stock || self.node.application.sharing().is_stock(),
         }
     }
@@ -95,7 +180,7 @@ fn application_refusals(NodeState { metrics, .. }: &NodeState) -> u64 {
     metrics.worker_handshakes.of(WorkerHandshake::Refused).get() + metrics.packets_sent.of(Sent::ConnectError).get()
 }
 
-fn totals(NodeState { metrics, reloads, .. }: &NodeState) -> [u64; 5] {
+fn totals(NodeState { metrics, reloads, .. }: &NodeState) -> [u64; 6] {
     let failures = RecoveryResult::ALL.iter().filter(|result| **result != RecoveryResult::Recovered);
     let refusals = WorkerHandshake::ALL.iter().filter(|result| **result != WorkerHandshake::Accepted);
     [
@@ -105,5 +190,6 @@ fn totals(NodeState { metrics, reloads, .. }: &NodeState) -> [u64; 5] {
         refusals.map(|result| metrics.worker_handshakes.of(*result).get()).sum::<u64>()
             + metrics.packets_sent.of(Sent::ConnectError).get(),
         reloads.failed_requests(),
+        reloads.abandoned_requests(),
     ]
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{KEYS, Key, Row, find, is_section, suggestion};
 use crate::config::{
-    Code, Origin, Problem,
+    CheckRun, Code, Launch, Origin, Problem,
     value::{Node, Raw, Setting},
 };
 
@@ -17,13 +17,19 @@ pub(in crate::config) struct Entry {
 }
 
 /// The origins and problems collected while reading.
-#[derive(Default)]
 pub(in crate::config) struct Diagnostics {
     pub(in crate::config) origins: BTreeMap<String, Origin>,
     pub(in crate::config) problems: Vec<Problem>,
+    /// Whether to skip the keys of a TOML text that `starling check` ignores.
+    is_check: bool,
 }
 
 impl Diagnostics {
+    pub(in crate::config) fn new(launch: Option<&Launch>) -> Diagnostics {
+        let is_check = launch.is_some_and(|launch| launch.check.is_some());
+        Diagnostics { origins: BTreeMap::new(), problems: Vec::new(), is_check }
+    }
+
     /// Parses an entry into `value`, or records a problem.
     pub(in crate::config) fn set<V: Setting>(&mut self, value: &mut V, entry: &Entry) {
         match V::read(&entry.raw) {
@@ -69,7 +75,9 @@ impl Diagnostics {
             let name = format!("{within}{name}");
             let entry = Entry { path: format!("{above}{name}"), raw: raw.clone(), origin: origin.clone() };
             if let Some(key) = find(keys, &name) {
-                (key.set)(target, &entry, self);
+                if !(self.is_check && CheckRun::ignores_key(&entry.path)) {
+                    (key.set)(target, &entry, self);
+                }
             } else if !is_section(keys, &name) {
                 self.problems.push(unknown(keys, above, &name, origin));
             } else if let Raw::Table(nodes) = raw {

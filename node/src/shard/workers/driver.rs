@@ -12,6 +12,7 @@ use super::{
     delivery::selection::room_key,
     executor::{Executor, release_frames},
     host::{Host, Parts},
+    memberships,
     moves::{balancer::Balancer, handover, mover::Mover},
     ordering::{
         operation::{Operation, Step},
@@ -62,6 +63,7 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::ListKeys(links, to) => _ = to.send(handover::list_keys(self.gateway.workers(), &links)),
             WorkerMessage::Census(census) => handover::handle_census(self.gateway, census, self.now),
+            WorkerMessage::CountMemberships(to) => _ = to.send(memberships::count(self.gateway)),
             WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
             WorkerMessage::Checked => self.gateway.workers_mut().order.handle_tick(self.now),
             WorkerMessage::CheckValue(log) => value_writer::check(self.gateway, log),

@@ -55,6 +55,10 @@ impl OwnCertificates {
         });
     }
 
+    pub(crate) fn has_one_for(&self, port: u16) -> bool {
+        self.0.load().contains_key(&port)
+    }
+
     pub(crate) fn for_connection(&self, tcp: &TcpStream) -> Option<OwnCertificate> {
         let all = self.0.load();
         let any = all.values().next()?;

@@ -50,11 +50,12 @@ impl ApplicationPorts {
         self.reserved.lock().as_ref().map(|(port, _)| *port)
     }
 
-    /// Also listens at `binding`, unless the node does so already.
-    pub(crate) fn add(&self, binding: Binding) -> io::Result<()> {
+    /// Also listens at `binding`, unless the node does so already. Without `may_share`, it needs the port for itself.
+    pub(crate) fn add(&self, binding: Binding, may_share: bool) -> io::Result<()> {
         self.reserved.lock().take_if(|(port, _)| *port == binding.address.port());
         if self.open.borrow().iter().all(|own| own.binding != binding) {
-            let listener = Arc::new(dual_stack::bind(binding)?);
+            let listener =
+                Arc::new(dual_stack::bind(Binding { is_shared: binding.is_shared && may_share, ..binding })?);
             self.open.send_modify(|all| all.push(ApplicationPort { binding, listener }));
         }
         Ok(())
@@ -101,7 +102,7 @@ mod tests {
     #[tokio::test]
     async fn a_second_close_waits_until_the_first_has_freed_the_port() {
         let ports = ApplicationPorts::default();
-        ports.add(SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        ports.add(SocketAddr::from(([127, 0, 0, 1], 0)).into(), true).unwrap();
         let at_shard = ports.subscribe().borrow().clone();
         let (mut first, mut second) = (pin!(ports.close(|_| true)), pin!(ports.close(|_| true)));
         assert_eq!((first.as_mut().now_or_never(), second.as_mut().now_or_never()), (None, None));

@@ -14,6 +14,8 @@ export type Seeds = readonly [URL, ...URL[]];
 
 /** Throws if an address, or an option for reaching it, is invalid. */
 export function seedsOf(options: Pick<StarlingOptions, "url" | "tls" | "key">): Seeds {
+  // Under `starling check`, no setting may lead to another node.
+  if (process.env.STARLING_RUN_CHECK_URL) return [parse(process.env.STARLING_RUN_CHECK_URL)];
   const configured = options.url ?? (process.env.STARLING_URL || clusterUrls());
   const texts = [configured].flat().flatMap((item) => String(item).split(","));
   const [first = parse(""), ...others] = texts.filter((text) => text.trim()).map(parse);
@@ -37,6 +39,7 @@ function parse(text: string): URL {
 /** The headers for a key, which may be the content of its file. Throws if it is invalid, without showing it. */
 export function credentialsOf(key: StarlingOptions["key"], seeds?: Seeds): Record<string, string> {
   const needsSecret = seeds !== undefined && isWorkerPort(seeds[0].href);
+  key = process.env.STARLING_RUN_CHECK_KEY ?? key;
   if (key === undefined) key = (needsSecret && derivedKey()) || process.env.STARLING_KEY;
   const text = String(key || "").trim();
   if (needsSecret && !text)

@@ -50,6 +50,8 @@ class Address(NamedTuple):
 
 def parse_seeds(url: str | Sequence[str] | None) -> tuple[Address, ...]:
     """Accepts one URL, several that are separated by commas, or a list. The default is in the environment."""
+    # Under `starling check`, no setting may lead to another node.
+    url = os.environ.get("STARLING_RUN_CHECK_URL", url)
     url = (os.environ.get("STARLING_URL") or cluster_urls()) if url is None else url
     urls = (part.strip() for each in ([url] if isinstance(url, str) else url) for part in each.split(","))
     seeds = tuple(dict.fromkeys(map(Address.from_url, filter(None, urls))))
@@ -82,6 +84,7 @@ def switch_option(variable: str, given: bool | None) -> bool:
 def clean_key(key: str | bytes | None, seed: Address | None = None) -> str | None:
     """Accepts the content of a key file. The error must not show the key, as that of an HTTP library would."""
     needs_secret = seed is not None and seed.is_worker_port
+    key = os.environ.get("STARLING_RUN_CHECK_KEY", key)
     if key is None:
         key = (derived_key() if needs_secret else None) or os.environ.get("STARLING_KEY")
     if needs_secret and not key:

@@ -1,0 +1,192 @@
+//! The steps of `starling check`: a person tries the page, the node deploys once, and the person tries it again.
+//!
+//! Invariants:
+//! - The node sends no event itself.
+//! - The rooms are compared before the second question, so that a reloaded tab hides nothing.
+
+mod answers;
+mod tabs;
+
+use std::{future::pending, net::SocketAddr, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use self::answers::{Answers, print_line};
+use super::{faults::Faults, lost_rooms, workers::until};
+use crate::{
+    config::{CheckResult, CheckRun},
+    logging::terminal::printable,
+    shard::context::Context,
+    state::{
+        application::early_pages::ATTACH_TIME,
+        reloads::{ReloadOptions, ReloadReport, Strategy},
+        shutdown::Urgency,
+    },
+};
+
+const FIRST: &str =
+    "Open the page as two users, and act in each tab. Does each tab show the other's presence and action?";
+const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
+/// A worker reports its unhandled events once a second.
+const REPORT_TIME: Duration = Duration::from_millis(1_500);
+
+/// Runs the check and then stops the node. Under `starling start` it does nothing.
+pub(super) async fn run(node: &Context, processes: u16) -> ! {
+    let Some(run) = node.settings().config.check_run().cloned() else { pending::<!>().await };
+    let check = Check { node, run: &run, processes };
+    tokio::select! {
+        biased;
+        () = node.shutdown.reaches(Urgency::Paced) => {}
+        result = check.steps() => {
+            // The command keeps its receiver until the node has stopped.
+            let _ = run.result.send(result.unwrap_or_else(CheckResult::Undecided));
+            node.shutdown.request(Urgency::AtOnce, "the check has ended");
+        }
+    }
+    pending::<!>().await
+}
+
+struct Check<'a> {
+    node: &'a Context,
+    run: &'a CheckRun,
+    processes: u16,
+}
+
+impl Check<'_> {
+    /// Fails with the reason why there is no verdict.
+    async fn steps(&self) -> Result<CheckResult, String> {
+        let mut answers = Answers::open().map_err(|error| format!("cannot read the input: {error}"))?;
+        self.wait_for_start().await;
+        self.require_full_view()?;
+        let subject = if self.processes == 1 { "process serves" } else { "processes serve" };
+        print_line(format_args!("{} {subject} {}", self.processes, self.url()));
+        if !self.first_answer(&mut answers).await? {
+            return Ok(CheckResult::Faults(vec![self.fault_before_deploy().to_owned()]));
+        }
+        let mut faults = Faults::begin(self.node);
+        let report = self.deploy(&mut faults).await?;
+        if let Some(error) = report.error {
+            report.output.lines().for_each(print_line);
+            return Ok(CheckResult::Faults(vec![format!("the deploy has failed: {error}")]));
+        }
+        self.require_full_view()?;
+        let mut found = Vec::new();
+        if let Some(summary) = report.summary {
+            print_line(printable(summary));
+            let missing = summary.clients_before.saturating_sub(summary.clients_after);
+            let text = format!("{missing} of {} clients did not return after the deploy", summary.clients_before);
+            found.extend((missing > 0).then_some(text));
+        }
+        found.extend(report.warning);
+        let answer = answers.ask(SECOND).await;
+        sleep(REPORT_TIME).await;
+        found.extend(faults.findings(1));
+        found.extend((answer == Some(false)).then(|| self.fault_after_deploy()));
+        if !found.is_empty() {
+            return Ok(CheckResult::Faults(found));
+        }
+        self.require_full_view()?;
+        answer.map(|_| CheckResult::Passed).ok_or_else(|| "the input ended before the second answer".to_owned())
+    }
+
+    fn workers(&self) -> usize {
+        self.node.workers.links().iter().filter(|link| link.takes_clients()).count()
+    }
+
+    /// Some applications attach Socket.IO only at a request, so serving pages for a while is enough.
+    async fn wait_for_start(&self) {
+        let (application, mut pages_since) = (&self.node.application, None);
+        until(|| {
+            pages_since = application.early_pages().map(|_| pages_since.unwrap_or_else(Instant::now));
+            let serves = self.workers() >= self.processes.into()
+                || pages_since.is_some_and(|since| since.elapsed() >= ATTACH_TIME);
+            (serves && self.address().is_some()) || application.sharing().is_stock()
+        })
+        .await;
+    }
+
+    /// Fails if the application has clients that the node does not see.
+    fn require_full_view(&self) -> Result<(), String> {
+        let sharing = self.node.application.sharing().report(Instant::now().into_std()).unwrap_or_default();
+        match sharing.stock_because {
+            Some(reason) => Err(format!("the application serves as a stock server, because {reason}")),
+            None => Ok(()),
+        }
+    }
+
+    fn address(&self) -> Option<SocketAddr> {
+        let config = &self.node.settings().config;
+        let own = self.node.application.ports().addresses().first().copied();
+        own.or_else(|| config.has_public_client_port().then_some(config.server.listen))
+    }
+
+    fn url(&self) -> String {
+        let config = &self.node.settings().config;
+        let address = self.address().unwrap_or(config.server.listen);
+        let has_tls =
+            config.server.tls.cert.is_some() || self.node.application.certificates().has_one_for(address.port());
+        let is_local = address.ip().is_unspecified() || address.ip().is_loopback();
+        let host = if is_local { format!("localhost:{}", address.port()) } else { address.to_string() };
+        format!("http{}://{host}", if has_tls { "s" } else { "" })
+    }
+
+    /// Whether the members of a room can be on different processes.
+    fn spreads_rooms(&self) -> bool {
+        self.workers().max(self.processes.into()) > 1 && self.node.settings().config.workers.route_by.is_none()
+    }
+
+    /// Asks until the answer is no, or a yes about suitable tabs.
+    async fn first_answer(&self, answers: &mut Answers) -> Result<bool, String> {
+        loop {
+            let is_yes = answers.ask(FIRST).await.ok_or("the input ended before the deploy")?;
+            self.require_full_view()?;
+            let memberships = lost_rooms::count(self.node).await.ok_or("the node does not respond")?;
+            match tabs::obstacle(&memberships, self.spreads_rooms()).filter(|_| is_yes) {
+                Some(obstacle) => print_line(obstacle),
+                None => return Ok(is_yes),
+            }
+        }
+    }
+
+    async fn deploy(&self, faults: &mut Faults<'_>) -> Result<ReloadReport, String> {
+        let (strategy, verb) =
+            if self.run.reloads { (Strategy::StartFirst, "reloading") } else { (Strategy::Restart, "restarting") };
+        print_line(format_args!("{verb}; leave the tabs alone"));
+        let reloads = &self.node.reloads;
+        let begun = reloads.request(ReloadOptions { strategy, ..ReloadOptions::default() }, self.processes);
+        let id = begun.ok_or("another deploy is running")?.id;
+        let summary = || reloads.report(Some(id))?.summary;
+        until(|| summary().is_some()).await;
+        faults.note_replaced();
+        until(|| summary().is_some_and(|summary| summary.settled)).await;
+        Ok(reloads.report(Some(id)).unwrap_or_default())
+    }
+
+    fn fault_before_deploy(&self) -> &'static str {
+        if self.spreads_rooms() {
+            "the page does not work on several processes, probably because each has its own state in memory. Keep \
+             each room in one process with workers.route_by, or check again with --workers 1"
+        } else if self.workers() > 1 {
+            "the page does not work although workers.route_by is set. Make sure that both tabs send the same key, or \
+             check again with --workers 1"
+        } else {
+            "the page does not work on one process, before any deploy. Read the application's output, and try the page \
+             without Starling"
+        }
+    }
+
+    fn fault_after_deploy(&self) -> String {
+        let links = self.node.workers.links();
+        let remedy = if links.iter().any(|link| link.hello().resume) {
+            "With --resume, the page does not notice the deploy, so it restores nothing that the old process had in \
+             memory. Check again without --resume"
+        } else if links.iter().any(|link| link.hello().recover) {
+            "With --recover, a socket returns with its id and rooms to a process that has nothing else of it in \
+             memory. Check again without --recover"
+        } else {
+            "The tabs have reconnected as after any restart, so the page must sign in and load its state at each \
+             `connect`"
+        };
+        format!("the page does not work after a deploy. {remedy}")
+    }
+}

@@ -1,0 +1,125 @@
+//! Finds the events that a deploy has broken: those that have lost their handler, or whose handler now raises.
+//!
+//! Invariant: a fault that the node saw as often before the deploy is no finding.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::{
+    metrics::events::{OTHER, Totals},
+    state::NodeState,
+    worker::link::Link,
+};
+
+const EVENTS_MAX: usize = 3;
+
+type ByName = BTreeMap<String, Totals>;
+
+/// The node's totals at the steps of one deploy.
+pub(super) struct Faults<'a> {
+    node: &'a NodeState,
+    at_start: ByName,
+    at_replacement: ByName,
+    /// The workers that had taken over by then.
+    links: Vec<Arc<Link>>,
+}
+
+impl<'a> Faults<'a> {
+    pub(super) fn begin(node: &'a NodeState) -> Faults<'a> {
+        Faults { node, at_start: totals(node), at_replacement: ByName::new(), links: Vec::new() }
+    }
+
+    /// Records that the last process has been replaced.
+    pub(super) fn note_replaced(&mut self) {
+        (self.at_replacement, self.links) = (totals(self.node), self.node.workers.links());
+        self.links.retain(|link| link.takes_clients() && !link.is_foreign());
+    }
+
+    /// Whether the clients of this node send events at all.
+    pub(super) fn are_possible(&self) -> bool {
+        totals(self.node).values().any(|totals| totals.received.count > 0)
+    }
+
+    /// An event must have failed at least `least` times.
+    pub(super) fn findings(&self, least: u64) -> Vec<String> {
+        let of_event = |(name, now): (String, Totals)| {
+            let since = |then: &ByName| then.get(&name).map_or(now, |then| now.combine(then, u64::saturating_sub));
+            // Pages send some events only when they connect, which can be before the last replacement.
+            let recent = Some(since(&self.at_replacement)).filter(|it| it.received.count > 0);
+            let fault = judge(self.at_start.get(&name), &recent.unwrap_or_else(|| since(&self.at_start)), least)?;
+            Some(format!("the event {name:?} {fault}"))
+        };
+        // In Node.js, the first exception ends the process, so its share of the calls stays small.
+        let crash = self.links.iter().find_map(|link| link.exceptions().crash());
+        let crash = crash.map(|exception| format!("a new process has ended with {exception}"));
+        let named = totals(self.node).into_iter().filter(|(name, _)| name != OTHER);
+        crash.into_iter().chain(named.filter_map(of_event).take(EVENTS_MAX)).collect()
+    }
+}
+
+fn totals(node: &NodeState) -> ByName {
+    node.metrics.events.listed().iter().map(|row| (row.name().to_owned(), row.read())).collect()
+}
+
+/// How many calls have failed, and how many there were.
+#[derive(Clone, Copy)]
+struct Rate(u64, u64);
+
+impl Rate {
+    fn of_exceptions(totals: &Totals) -> Rate {
+        Rate(totals.exceptions.min(totals.received.count), totals.received.count)
+    }
+
+    /// A worker reports both numbers together, up to a second after the node has counted the event.
+    fn of_unhandled(totals: &Totals) -> Rate {
+        Rate(totals.unhandled, totals.unhandled.saturating_add(totals.handler.count()))
+    }
+
+    fn share(self) -> f64 {
+        self.0 as f64 / self.1.max(1) as f64
+    }
+}
+
+/// Describes the fault of an event, from its totals `before` the deploy and its `recent` ones.
+fn judge(before: Option<&Totals>, recent: &Totals, least: u64) -> Option<String> {
+    let risen = |rate_of: fn(&Totals) -> Rate| {
+        let (rate, earlier) = (rate_of(recent), before.map_or(0.0, |before| rate_of(before).share()));
+        (rate.0 >= least && rate.share() >= (2.0 * earlier).max(0.5)).then_some(rate)
+    };
+    if let Some(Rate(failed, calls)) = risen(Rate::of_exceptions) {
+        return Some(format!("raises an exception in {failed} of {calls} calls"));
+    }
+    // Only a handler gets a name listed before its first event.
+    let had_handler = before.is_some_and(|it| it.handler.count() > 0 || it.received.count + it.sent.count == 0);
+    let Rate(failed, calls) = risen(Rate::of_unhandled).filter(|_| had_handler)?;
+    Some(format!("has lost its handler in {failed} of {calls} calls"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn totals([handled, exceptions, unhandled]: [u64; 3]) -> Totals {
+        let mut totals = Totals { exceptions, unhandled, ..Totals::default() };
+        (totals.received.count, totals.handler.buckets[0]) = (handled + unhandled, handled);
+        totals
+    }
+
+    #[test]
+    fn an_event_must_fail_in_half_of_its_calls_and_twice_as_often_as_before() {
+        for (before, recent, expected) in [
+            (Some([100, 0, 0]), [10, 5, 0], Some("raises an exception in 5 of 10 calls")),
+            (Some([100, 0, 0]), [10, 4, 0], None),
+            (Some([100, 30, 0]), [10, 5, 0], None),
+            (Some([100, 10, 0]), [2, 2, 0], None),
+            (None, [3, 3, 0], Some("raises an exception in 3 of 3 calls")),
+            (Some([100, 0, 0]), [1, 0, 9], Some("has lost its handler in 9 of 10 calls")),
+            (Some([0, 0, 0]), [0, 0, 3], Some("has lost its handler in 3 of 3 calls")),
+            (Some([0, 0, 50]), [0, 0, 9], None),
+            (Some([10, 0, 50]), [0, 0, 9], None),
+            (None, [0, 0, 9], None),
+        ] {
+            let found = judge(before.map(totals).as_ref(), &totals(recent), 3);
+            assert_eq!(found.as_deref(), expected, "{before:?} {recent:?}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `starling check`: `start` with one deploy, before and after which a person tries the page (`app::supervisor::check`).
+//!
+//! Invariant: the verdict is printed when the application has stopped, so it is the last output.
+
+use std::{
+    env,
+    ffi::OsString,
+    fs::{self, File},
+    io::{Read as _, Seek as _, SeekFrom},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, mpsc},
+};
+
+use anyhow::Context as _;
+use clap::Args;
+
+use super::{
+    Exit, fail, fatal, print_error, print_line, report,
+    start::{self, StartArgs},
+};
+use crate::{
+    config::{CheckResult, CheckRun, NodeConfig},
+    logging::terminal::printable,
+};
+
+const WORKERS: &str = "2";
+/// So much of the application's output is shown if it does not start.
+const TAIL_BYTES: u64 = 4_096;
+
+#[derive(Debug, Args)]
+#[command(mut_arg("workers", |workers| workers.default_value(WORKERS)))]
+pub(super) struct CheckArgs {
+    /// Deploy as `starling reload` does, instead of as `starling restart`.
+    #[arg(long)]
+    reload: bool,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+pub(super) fn run(
+    CheckArgs { reload, start }: CheckArgs,
+    overrides: &str,
+    serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>,
+) -> Exit {
+    let (path, output) = match create_output() {
+        Ok(created) => created,
+        Err(error) => return fail(format_args!("{error:#}")),
+    };
+    let start_command = start_command(&Vec::from_iter(env::args_os().skip(2)), start.command());
+    let (result, results) = mpsc::channel();
+    let config = match start::load(start, Some(CheckRun { reloads: reload, output, result }), overrides) {
+        Ok(config) => config,
+        Err(problems) => {
+            let _ = fs::remove_file(path);
+            return report(&problems);
+        }
+    };
+    print_line("Your application runs with its own database and Redis, so what you do in its page takes effect there.");
+    print_line(format_args!("Its output goes to {}", path.display()));
+    config.warnings.iter().for_each(print_error);
+    let served = serve(config);
+    match (results.try_recv(), served) {
+        (Ok(CheckResult::Passed), _) => {
+            print_line("No fault found in what you tried. This command runs the same set-up:");
+            print_line(format_args!("  {start_command}"));
+            Exit::Ok
+        }
+        (Ok(CheckResult::Faults(faults)), _) => {
+            faults.iter().for_each(|fault| print_line(format_args!("FAULT: {}", printable(fault))));
+            Exit::Unhealthy
+        }
+        (Ok(CheckResult::Undecided(why)), _) => fail(format_args!("no verdict: {}", printable(why))),
+        (Err(_), Ok(())) => fail("no verdict: the check was interrupted"),
+        (Err(_), Err(error)) => {
+            tail(&path).unwrap_or_default().lines().for_each(print_error);
+            print_error(fatal::error(&error));
+            Exit::Failed
+        }
+    }
+}
+
+/// Creates the file for the application's output, which may have secrets.
+fn create_output() -> anyhow::Result<(PathBuf, Arc<File>)> {
+    let path = env::temp_dir().join(format!("starling-check-{:08x}.log", getrandom::u32()?));
+    let file = File::options().append(true).create_new(true).mode(0o600).open(&path);
+    let file = file.with_context(|| format!("cannot create {} for the application's output", path.display()))?;
+    Ok((path, Arc::new(file)))
+}
+
+fn tail(path: &Path) -> std::io::Result<String> {
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
+    file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The line for a shell that starts what was checked. `words` follow `check`, and end with `command`.
+fn start_command(words: &[OsString], command: &[OsString]) -> String {
+    let flags = words[..words.len().saturating_sub(command.len())].iter();
+    let mut flags = Vec::from_iter(flags.filter(|word| *word != "--reload" && *word != "--").map(quote));
+    if !flags.iter().any(|flag| flag == "--workers" || flag.starts_with("--workers=")) {
+        flags.insert(0, format!("--workers {WORKERS}"));
+    }
+    format!("starling start {} -- {}", flags.join(" "), Vec::from_iter(command.iter().map(quote)).join(" "))
+}
+
+fn quote(word: &OsString) -> String {
+    let word = word.to_string_lossy();
+    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_alphanumeric() || "-_./:=,+@".contains(it));
+    if is_plain { word.into_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_printed_command_has_the_flags_of_start_and_the_number_of_processes() {
+        let line = |words: &[&str], command: usize| {
+            let words = Vec::from_iter(words.iter().map(OsString::from));
+            start_command(&words, &words[words.len() - command..])
+        };
+        assert_eq!(line(&["node", "a.js"], 2), "starling start --workers 2 -- node a.js");
+        assert_eq!(
+            line(&["--reload", "--workers=3", "--replay", "it's new", "--", "uvicorn", "--reload"], 2),
+            r"starling start --workers=3 --replay 'it'\''s new' -- uvicorn --reload"
+        );
+    }
+}

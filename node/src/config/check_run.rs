@@ -1,0 +1,106 @@
+//! A run of `starling check`, and the settings that it ignores.
+//!
+//! Invariant: no file, variable or override can connect such a node to a cluster, a store, Redis or a backend, or give
+//! it the address or the keys of another node's admin port.
+
+use std::{
+    fs::File,
+    sync::{Arc, mpsc::Sender},
+};
+
+use super::{NodeConfig, SECRET_VARIABLES, variable_meant_by};
+
+/// The beginnings of the ignored keys. `store.history` applies, because it decides what clients can read.
+const IGNORED_KEYS: [&str; 10] = [
+    "admin.",
+    "backend.",
+    "bridge.",
+    "cluster.",
+    "drain.delay",
+    "server.admin_",
+    "store.dir",
+    "store.kind",
+    "store.max_bytes",
+    "store.sync_namespaces",
+];
+/// The other variables that lead to running nodes, or name one of their ports.
+const IGNORED_VARIABLES: [&str; 5] =
+    ["STARLING_CLUSTER", "STARLING_KEY", "STARLING_READY_PORT", "STARLING_URL", "STARLING_ZONE"];
+
+/// What the command gives to its supervisor.
+#[derive(Clone, Debug)]
+pub(crate) struct CheckRun {
+    /// `--reload`.
+    pub(crate) reloads: bool,
+    /// Gets the application's output.
+    pub(crate) output: Arc<File>,
+    /// Gets at most one result.
+    pub(crate) result: Sender<CheckResult>,
+}
+
+#[derive(Debug)]
+pub(crate) enum CheckResult {
+    Passed,
+    /// Each fault with its remedy.
+    Faults(Vec<String>),
+    /// Why there is no verdict.
+    Undecided(String),
+}
+
+impl CheckRun {
+    pub(super) fn ignores_key(path: &str) -> bool {
+        IGNORED_KEYS.iter().any(|start| path.starts_with(start))
+    }
+
+    /// Whether neither the node nor the application gets this variable.
+    pub(crate) fn ignores_variable(name: &str) -> bool {
+        IGNORED_VARIABLES.contains(&name)
+            || SECRET_VARIABLES.contains(&name)
+            || variable_meant_by(name).is_some_and(|meant| {
+                CheckRun::ignores_key(&meant.trim_start_matches("STARLING_").replace("__", ".").to_lowercase())
+            })
+    }
+}
+
+impl NodeConfig {
+    /// Set under `starling check`.
+    pub(crate) fn check_run(&self) -> Option<&CheckRun> {
+        self.launch.as_ref()?.check.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Launch, Sources, StoreKind, commands};
+
+    const SETTINGS: [(&str, &str); 8] = [
+        ("cluster.seeds", "['127.0.0.1:9']"),
+        ("cluster.key_file", "'missing'"),
+        ("store.kind", "'sled'"),
+        ("store.dir", "'/data'"),
+        ("bridge.redis.url", "'redis://127.0.0.1:9'"),
+        ("backend.webhooks.url", "'http://127.0.0.1:9'"),
+        ("server.admin_listen", "'127.0.0.1:9'"),
+        ("admin.open", "true"),
+    ];
+
+    #[test]
+    fn no_source_connects_a_check_to_anything_and_the_other_settings_apply() {
+        let text = SETTINGS.map(|(key, value)| format!("{key} = {value}\n")).concat() + "store.history.size = 7";
+        let file = format!("{text}\n[[admin.keys]]\nrole = 'worker'\nkey_file = 'missing'");
+        let keys = SETTINGS.map(|(key, value)| (format!("STARLING_{}", key.replace('.', "__").to_uppercase()), value));
+        let others = ["STARLING_CLUSTER", "STARLING_SECRET", "STARLING_STORE_DIR"].map(|name| (name.to_owned(), "a"));
+        let environment = keys.into_iter().chain(others).map(|(name, value)| (name, value.to_owned())).collect();
+        let (output, result) = (Arc::new(tempfile::tempfile().unwrap()), std::sync::mpsc::channel().0);
+        let check = Some(CheckRun { reloads: false, output, result });
+        let launch = Launch { processes: 2, check, ..Launch::default() };
+        let mut sources = Sources { environment, ..Sources::of_text(Some(&file)) };
+        let config = commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &mut sources, &text).unwrap();
+        assert!(!config.has_mesh() && config.cluster.seeds.is_empty() && config.warnings.is_empty());
+        assert!(config.bridge.redis.url.is_none() && config.backend.webhooks.url.is_none());
+        assert!(!config.admin.open && config.admin.keys.is_empty() && !config.is_set_by_operator("store.dir"));
+        assert_eq!((config.store.kind, config.store.history.size), (StoreKind::Memory, 7));
+        assert_eq!(config.server.admin_listen.port(), 2);
+    }
+}

@@ -1,0 +1,146 @@
+// `starling check`, with clients in the place of tabs and a pipe in the place of the person. Needs WORKER_PYTHON.
+
+import assert from "node:assert/strict";
+import { existsSync, readFileSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { describe, test } from "node:test";
+import { starling } from "../../support/cluster.mjs";
+import { freshFolder } from "../../support/scratch.mjs";
+import { Application, inPackage, server } from "../start/harness.mjs";
+
+const chat = (extra = "") => server(`${extra}
+  log("started");
+  io.on("connection", (socket) => socket.on("join", (room, ack) => { socket.join(room); ack?.(); }));`);
+
+/** Starts a check of `source`, whose file is the last of `words`. */
+async function check(t, source, words = ["node", "server.js"], variables = {}) {
+  const app = await Application.create(t);
+  app.write(words.at(-1), source);
+  app.spawn([starling(), "check", ...words], { PORT: app.port, TMPDIR: freshFolder(), ...variables });
+  let answered = 0;
+  return Object.assign(app, {
+    asked: () => app.until(() => app.output.split("[y/n]").length > answered + 1),
+    async answer(line) {
+      await app.asked();
+      answered++;
+      app.child.stdin.write(`${line}\n`);
+    },
+    /** Opens a tab that joins a room at each connect. The node gives it to the process with the fewest. */
+    async tab(room = "chat") {
+      await app.asked();
+      const tab = app.client();
+      await tab.emitWithAck("join", room);
+      return tab.on("connect", () => tab.emit("join", room));
+    },
+    async ends(code, pattern) {
+      assert.equal(await app.exited, code, app.output);
+      assert.match(app.output, pattern);
+      assert.deepEqual(app.processes(), []);
+    },
+  });
+}
+
+describe("a check", { concurrency: 4 }, () => {
+  test("names a lost room although the person has seen nothing", async (t) => {
+    const app = await check(t, chat());
+    for (const tab of [await app.tab(), await app.tab()]) await tab.emitWithAck("join", "alerts");
+    await app.answer("y");
+    await app.answer("y");
+    await app.ends(4, /room memberships: 4 before, 2 after[^]*FAULT: .* the room "alerts": .* --recover\n$/);
+  });
+
+  test("asks again until a room spans two processes, and then passes with the command for `start`", async (t) => {
+    const app = await check(t, chat(), ["--reload", "--recover", "--", "node", "server.js"]);
+    const first = await app.tab();
+    await app.answer("maybe");
+    await app.answer("y");
+    await app.tab("lobby");
+    assert.match(app.output, /fewer than two tabs/);
+    const third = await app.tab("other");
+    const [same, other] = third.seen.hello[0] === first.seen.hello[0] ? ["chat", "lobby"] : ["lobby", "chat"];
+    await third.emitWithAck("join", same);
+    await app.answer("y");
+    await app.asked();
+    assert.match(app.output, /all on one process/);
+    await third.emitWithAck("join", other);
+    await app.answer("YES");
+    await app.answer("y");
+    await app.ends(0, /reloading[^]*starling start --workers 2 --recover -- node server.js\n$/);
+    assert.ok(app.output.includes(`2 processes serve http://localhost:${app.port}\n`));
+    assert.deepEqual(app.log, []);
+    assert.equal(readFileSync(app.output.match(/output goes to (.*)/)[1], "utf8").match(/> started/g).length, 4);
+  });
+
+  test("advises a key after a first no", async (t) => {
+    const app = await check(t, chat());
+    await app.answer("n");
+    await app.ends(4, /FAULT: .*route_by.*--workers 1/);
+  });
+
+  test("finds a Python handler that raises after a move, and advises against --resume after a second no", async (t) => {
+    const source = `
+import os, socketio, uvicorn
+sio, names = socketio.AsyncServer(async_mode="asgi"), {}
+sio.on("join", lambda sid, room: names.update({sid: room}))
+sio.on("say", lambda sid: names[sid])
+uvicorn.run(socketio.ASGIApp(sio), port=int(os.environ["PORT"]))`;
+    const PYTHONPATH = [inPackage("../python/src"), inPackage("../python")].join(delimiter);
+    const words = ["--resume", "--reload", "--", process.env.WORKER_PYTHON, "-B", "server.py"];
+    const app = await check(t, source, words, { PYTHONPATH, STARLING_KEY: "other" });
+    const [tab] = [await app.tab(), await app.tab()];
+    await app.answer("y");
+    await app.asked();
+    tab.emit("say");
+    await app.answer("n");
+    await app.ends(4, /FAULT: the event "say" raises an exception in 1 of 1 calls\nFAULT: .*without --resume\n$/);
+  });
+
+  test("finds a deploy that fails", async (t) => {
+    const app = await check(t, chat(), ["--workers", "1", "--", "node", "server.js"]);
+    await app.tab();
+    await app.tab();
+    app.write("server.js", `throw new Error("no database");`);
+    await app.answer("y");
+    await app.ends(4, /no database[^]*FAULT: the deploy has failed/);
+  });
+
+  test("has no verdict at the end of its input, after a signal, or for an application that does not start", async (t) => {
+    const [ended, interrupted] = [await check(t, chat()), await check(t, chat())];
+    ended.child.stdin.end();
+    await ended.ends(1, /no verdict: the input ended/);
+    await interrupted.asked();
+    interrupted.child.kill("SIGINT");
+    await interrupted.ends(1, /no verdict: the check was interrupted/);
+    const broken = await check(t, `console.error("no database"); process.exit(4);`);
+    await broken.ends(1, /no database\n[^]*ended before it served/);
+  });
+
+  test("reaches no running instance, whichever setting names it", async (t) => {
+    const real = await Application.create(t);
+    real.write("server.js", server().replace(`process.env.PORT, "127.0.0.1"`, `{ port: process.env.PORT, reusePort: true }`));
+    await real.start(["--", "node", "server.js"]).serving();
+    const user = real.client();
+    await real.until(() => user.connected);
+
+    const sharing = await check(t, readFileSync(join(real.folder, "server.js"), "utf8"), undefined, { PORT: real.port });
+    await sharing.ends(1, /Address already in use/);
+
+    const [, admin] = real.admin;
+    const store = join(freshFolder(), "store");
+    real.write("starling.toml", `server.admin_listen = "${new URL(admin).host}"\nstore.dir = "${store}"`);
+    const source = `Object.assign(process.env, { STARLING_URL: "${admin}" });` + chat(`
+      if (process.env.STARLING_SECRET) throw new Error("has the secret");
+      const emitter = new (require("starling-worker/emitter").Emitter)({ url: "${admin}" });
+      io.on("connection", (socket) => socket.on("job", () => emitter.emit("said", "from a job")));`);
+    const words = ["--config", join(real.folder, "starling.toml"), "--replay", "said", "--", "node", "server.js"];
+    const app = await check(t, source, words, { STARLING_CLUSTER: `127.0.0.1:${real.port + 2}`, STARLING_SECRET: "short" });
+    const tab = await app.tab();
+    tab.emit("job");
+    await app.until(() => tab.seen.said.length > 0);
+    const { code } = await app.command(["restart", "--port", app.port]);
+    assert.notEqual(code, 0);
+    await app.answer("n");
+    await app.ends(4, /FAULT/);
+    assert.deepEqual([user.seen.said, user.seen.disconnect, tab.seen.hello.length, existsSync(store)], [[], [], 1, false]);
+  });
+});
