@@ -3,7 +3,7 @@
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
 //! `stale_disk` finds out whether the disk may have missed an erasure.
-//! `drain`, `handover`, `last_statuses` and `saved_journal` are the graceful shutdown.
+//! `drain`, `handover`, `last_pages`, `last_statuses` and `saved_journal` are the graceful shutdown.
 //! `supervisor` runs the application of `starling start`, and `worker_tasks` lists the tasks of worker mode.
 //!
 //! Invariants:
@@ -14,6 +14,7 @@
 mod drain;
 mod handover;
 mod join;
+mod last_pages;
 mod last_statuses;
 mod mesh_events;
 mod reload;

@@ -231,7 +231,7 @@ pub struct History {
 pub struct Drain {
     /// Time between failing the readiness probe and refusing or closing the first connection.
     pub delay: Duration,
-    /// Time over which open connections are closed, evenly.
+    /// The longest time over which open connections are closed, evenly.
     pub window: Duration,
     /// How long the handover of slots may make no progress before the node stops waiting for it.
     pub handover: Duration,

@@ -92,6 +92,8 @@ describe("three processes, one of which stops", () => {
     const heard = received(listener, "m");
     await join(listener, room);
     const some = await Promise.all(range(0, 20).map((n) => connect(three.url, n % 2 ? WEBSOCKET : POLLING)));
+    // With fewer clients, the drain would not take its whole window.
+    await Promise.all(range(0, 40).map(() => connect(three.url, WEBSOCKET)));
     const ending = three.stop("SIGTERM");
     await until(() => lines(three, "draining begins").length > 0, 10_000, () => "the drain to begin");
     // Publishes are taken, and answered, until the very end of each connection.
@@ -108,7 +110,7 @@ describe("three processes, one of which stops", () => {
         await pause(50);
       }
     });
-    await until(() => three.metric("starling_drain_remaining_connections").then((left) => left < 20), 10_000, () => "some to leave");
+    await until(() => three.metric("starling_drain_remaining_connections").then((left) => left < 60), 10_000, () => "some to leave");
     for (const transport of ["polling", "websocket"]) {
       const headers = transport === "websocket" ? { connection: "upgrade", upgrade: "websocket", "sec-websocket-version": "13", "sec-websocket-key": "bG9hZHRlc3Qta2V5LTAwMQ==" } : {};
       const refusal = await fetchRaw(`${three.url}/socket.io/?EIO=4&transport=${transport}`, { headers });
@@ -126,6 +128,16 @@ describe("three processes, one of which stops", () => {
     await until(() => heard.length >= acked, 5_000, () => `${acked} messages, heard ${heard.length}`);
   });
 
+  test("a few clients leave at ten a second, and do not take the whole window", async () => {
+    const [, , three] = await start({ WINDOW: "60s" });
+    const left = partings(await Promise.all(range(0, 24).map(() => connect(three.url, WEBSOCKET))));
+    const began = performance.now();
+    const end = await three.stop("SIGTERM");
+    assert.deepEqual([end.code, left.length, lines(three, "did not close in time")], [0, 24, []], three.log.join("\n"));
+    const last = left.at(-1).at - began;
+    assert.ok(last > 2_000 && last < 10_000, `the last left after ${last} ms`);
+  });
+
   test("a WebSocket is closed with 1001 and the word for it", async () => {
     const [, , three] = await start({ WINDOW: "1s" });
     const socket = await connect(three.url, WEBSOCKET);
@@ -137,26 +149,27 @@ describe("three processes, one of which stops", () => {
 
   test("a second signal closes what is left at once, and slots are handed over all the same", async () => {
     const [, , three] = await start({ WINDOW: "60s" });
-    const sockets = await Promise.all(range(0, 30).map((n) => connect(three.url, n % 2 ? WEBSOCKET : POLLING)));
+    const sockets = await Promise.all(range(0, 80).map((n) => connect(three.url, n % 5 ? WEBSOCKET : POLLING)));
     for (const socket of sockets.slice(0, 12)) await publish(socket, freshRoom(), "m", [1]);
     const left = partings(sockets);
     const ending = three.stop("SIGTERM");
-    await Promise.all([pause(1_500), until(() => lines(three, "draining begins").length > 0, 10_000, () => "the drain to begin")]);
-    assert.ok(left.length < 5, `${left.length} left before the second signal`);
+    await until(() => left.length > 5, 10_000, () => "the drain to begin");
+    assert.ok(left.length < 50, `${left.length} left before the second signal`);
     const second = performance.now();
     three.child.kill("SIGTERM");
     const end = await ending;
     assert.equal(end.code, 0, three.log.join("\n"));
     assert.ok(performance.now() - second < 9_000, `took ${performance.now() - second} ms`);
-    await until(() => left.length >= 30, 10_000, () => "everybody to be sent away");
-    assert.equal(left.length, 30);
+    await until(() => left.length >= 80, 10_000, () => "everybody to be sent away");
+    assert.equal(left.length, 80);
+    assert.equal(lines(three, "connections are closed at once").length, 1);
     assert.equal(lines(three, "asked to stop sooner").length, 1);
     assert.equal(lines(three, "all slots are with other nodes").length, 1);
   });
 
   test("the admin port and `starling drain` do the same, once, and only for who may", async () => {
     const [, , three] = await start({ WINDOW: "4s" });
-    const sockets = await Promise.all(range(0, 20).map(() => connect(three.url, WEBSOCKET)));
+    const sockets = await Promise.all(range(0, 40).map(() => connect(three.url, WEBSOCKET)));
     const left = partings(sockets);
     const before = await (await fetch(`${three.admin}/api/drain`)).json();
     assert.equal(before.state, "serving");
@@ -167,11 +180,11 @@ describe("three processes, one of which stops", () => {
     assert.equal((await (await fetch(`${three.admin}/api/drain`)).json()).state, "serving");
     const { code, output } = await command(three, "drain", "--wait");
     assert.equal(code, 0, output);
-    assert.match(output, /closing: \d+ of 20 connections left, \d+ a second/);
+    assert.match(output, /closing: \d+ of 40 connections left, \d+ a second/);
     assert.match(output, /the node has ended/);
     await three.exited;
     assert.deepEqual([three.end.code, three.end.signal], [0, null]);
-    assert.equal(left.length, 20);
+    assert.equal(left.length, 40);
     assert.equal((await command(three, "drain")).code, 3, "nobody is there any more");
   });
 

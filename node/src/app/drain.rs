@@ -3,7 +3,7 @@
 //! The steps are:
 //! 1. Fail readiness and announce the drain to the cluster.
 //! 2. Wait for `drain.delay`, then refuse new sessions.
-//! 3. Close the connections, spread over `drain.window`.
+//! 3. Close the connections, spread over `drain.window`, or over less time if they are few.
 //! 4. Finish the requests that are being forwarded to the upstream or to other nodes.
 //! 5. Wait for the slot handover.
 //!
@@ -12,13 +12,15 @@
 //! - Slots start moving as soon as the other nodes see the drain, so most are gone when the last connection closes.
 //! - Progress is logged once per second.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
 use protocol::engine::session::CloseReason;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     handover::{self, HandoverWait, has_successors},
+    last_pages,
     supervisor::Supervisor,
 };
 use crate::{
@@ -31,6 +33,8 @@ use crate::{
     state::{health::Condition, shutdown::Urgency},
 };
 
+/// The longest pause between two disconnects, so that a few connections do not take the whole `drain.window`.
+const DISCONNECT_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The extra time after the drain window for the last connections to close.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
@@ -60,7 +64,7 @@ const LOG_PAUSE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The node stopped waiting while it had the only copy of some history, or `drain.grace` ran out.
-pub(super) async fn leave(context: &Context, application: &Supervisor) -> anyhow::Result<()> {
+pub(super) async fn leave(context: &Arc<Context>, application: &Supervisor) -> anyhow::Result<()> {
     let (gone, wait) = (Cell::new(None), HandoverWait::begin(context));
     with_progress_log(context, &gone, async {
         announce(context).await;
@@ -80,15 +84,16 @@ pub(super) async fn leave(context: &Context, application: &Supervisor) -> anyhow
     .await
 }
 
-/// Steps 3 and 4 under `starling start`. The client port closes as soon as no polling session needs it, and the
-/// application's responses continue while it stops.
-async fn close_with_application(context: &Context, application: &Supervisor) {
-    let port_closed = context.shutdown.port_closed();
-    let close_port = async {
+/// Steps 3 and 4 under `starling start`. The client port closes as soon as neither a polling session nor the
+/// application needs it, and the application's responses continue while it stops.
+async fn close_with_application(context: &Arc<Context>, application: &Supervisor) {
+    let sessions_ended = CancellationToken::new();
+    tokio::spawn(last_pages::close_port(context.clone(), sessions_ended.clone()));
+    let last_poll = async {
         while has_successors(context) || context.metrics.connections.of(Transport::Polling).get() > 0 {
             sleep(STEP).await;
         }
-        port_closed.cancel();
+        sessions_ended.cancel();
     };
     // A polling session whose client never fetches its end must not delay the application's signal.
     let only_leftovers = async {
@@ -97,7 +102,7 @@ async fn close_with_application(context: &Context, application: &Supervisor) {
         }
         sleep(LAST_POLL_MAX).await;
     };
-    tokio::join!(port_closed.run_until_cancelled(close_port), async {
+    tokio::join!(sessions_ended.run_until_cancelled(last_poll), async {
         let reuse_ends = Instant::now() + LAST_REUSE_MAX;
         application.stop_if_plain(context).await;
         tokio::select! {
@@ -108,7 +113,7 @@ async fn close_with_application(context: &Context, application: &Supervisor) {
             sleep(STEP).await;
         }
         end_requests(context).await;
-        port_closed.cancel();
+        sessions_ended.cancel();
     });
 }
 
@@ -199,8 +204,9 @@ async fn announce(context: &Context) {
 
 /// Closes all connections at a rate that spreads them over the drain window, and waits until they are gone.
 async fn close_connections(context: &Context) {
-    let window = context.settings().config.drain.window;
     let total = remaining(context);
+    let slowest = DISCONNECT_PAUSE_MAX.saturating_mul(u32::try_from(total).unwrap_or(u32::MAX));
+    let window = context.settings().config.drain.window.min(slowest);
     context.shutdown.update_report(|report| (report.state, report.total) = (DrainState::Closing, total as u64));
     let mut shedder = Shedder::new(context, CloseReason::Draining, None).await;
     let mut pace = Pace::new(total, window, clock::now());

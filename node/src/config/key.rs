@@ -302,8 +302,8 @@ keys! {
 
         drain.delay: "Time between failing the readiness probe and refusing or disconnecting the first client, so that load \
              balancers\ncan notice.";
-        drain.window: "Time over which connections are closed during a graceful shutdown. One second without a configuration \
-             file.";
+        drain.window: "The longest time over which connections are closed during a graceful shutdown.\nOne second without a \
+             configuration file.";
         drain.handover: "How long the handover of slots may make no progress before the node stops waiting for it.";
         drain.grace: "How long the supervisor waits before it kills a stopping node; it must cover the whole shutdown. The \
              handover may\ncontinue until shortly before this time, and the node then exits with an error. \"0s\" \

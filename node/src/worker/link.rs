@@ -340,6 +340,11 @@ impl Link {
         !self.is_stopping() && !self.has_ended()
     }
 
+    /// Whether the worker can respond to a page request, also if it is stopping.
+    pub(crate) fn serves_pages(&self) -> bool {
+        !self.has_ended() && self.is_serving() && !self.is_starting()
+    }
+
     /// Whether the worker decides about new clients now.
     pub(crate) fn takes_clients(&self) -> bool {
         self.is_open() && self.is_serving() && !self.is_starting()

@@ -35,6 +35,8 @@ pub(crate) struct Profile {
     /// It has a listener for `connection_error`.
     connection_errors: bool,
     peer_token: Option<PeerToken>,
+    /// Its process handles the stop signal, and has not begun to close the worker.
+    serves_after_signal: bool,
 }
 
 /// The secret by which a worker recognizes that a node, and no visitor, has stated the address of a page request.
@@ -79,6 +81,10 @@ impl Profile {
 
     pub(crate) fn peer_token(&self) -> Option<PeerToken> {
         self.peer_token
+    }
+
+    pub(crate) fn serves_after_signal(&self) -> bool {
+        self.serves_after_signal
     }
 
     pub(crate) fn has_presence(&self) -> bool {

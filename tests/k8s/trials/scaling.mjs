@@ -28,7 +28,7 @@ export function isEven(values, deviation) {
  * @param {number} drained The number of clients on the pods that stopped together.
  */
 export function checkReconnectRate({ peak, outage }, drained) {
-  const mean = drained / DRAIN_WINDOW_S;
+  const mean = Math.max(10, drained / DRAIN_WINDOW_S);
   const limit = Math.floor(1.5 * mean + 3 * Math.sqrt(mean));
   check(peak > 0 && peak <= limit, `at most ${peak} reconnects a second, limit ${limit}; p99 outage ${outage} ms`);
 }

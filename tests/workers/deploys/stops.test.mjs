@@ -98,7 +98,8 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     const { app, streamed, broken } = await withEndlessResponses(t, visitors.signal);
     const stopped = app.stop();
     await app.until(() => app.log.includes("signal") && streamed() === "first last");
-    assert.deepEqual([await isRefused(app.port), app.log], [true, ["polled", "left", "signal"]]);
+    await app.until(() => isRefused(app.port));
+    assert.deepEqual(app.log, ["polled", "left", "signal"]);
     visitors.abort();
     await Promise.all([stopped, broken]);
     assert.equal(app.log.at(-1), "saved");

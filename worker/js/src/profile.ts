@@ -34,6 +34,9 @@ export class Profiler {
   readonly #sent = new WeakMap<Link, string>();
   #handlers = false;
   #presence: true | undefined;
+  /** Stays true, because a listener that was added with `once` is gone after its signal. */
+  #handlesSignal = false;
+  #isClosing = false;
   #inspectionsAsJob = 0;
   #stopTicks: (() => void) | undefined;
 
@@ -58,6 +61,7 @@ export class Profiler {
       http_port: this.#httpPort ?? (this.#hosting ? this.#hosting.port : portOf(this.#io)),
       replays: this.#hosting?.server && true,
       peer_token: this.#httpPort ? undefined : this.#hosting?.router.token,
+      serves_after_signal: (this.#hosting && !this.#isClosing && (this.#handlesSignal ||= handlesSignal())) || undefined,
       presence: this.#presence,
       connection_errors: this.#engine.listenerCount("connection_error") > 0 || undefined,
     };
@@ -79,6 +83,12 @@ export class Profiler {
     this.update();
   }
 
+  /** Lets a node that is shutting down close its port, because a closing worker waits for its last page. */
+  noteClosing(): void {
+    this.#isClosing = true;
+    this.update();
+  }
+
   /** Sends the profile if it has changed since the start. */
   update(): void {
     if (!this.#stopTicks) return;
@@ -97,6 +107,10 @@ export class Profiler {
     if (isJob && ++this.#inspectionsAsJob === WARN_INSPECTIONS)
       this.#report(new StarlingError("no_clients", NO_CLIENTS));
   }
+}
+
+function handlesSignal(): boolean {
+  return process.listenerCount("SIGTERM") + process.listenerCount("SIGINT") > 0;
 }
 
 /** Undefined unless the attached HTTP server listens on a TCP port. */

@@ -210,6 +210,7 @@ export class Worker implements Starling {
   }
 
   close({ window = this.#defaultWindow }: { window?: number } = {}): Promise<void> {
+    this.#profiler.noteClosing();
     return this.#closer.close(milliseconds(window));
   }
 

@@ -187,13 +187,15 @@ impl Target {
         unreachable: &[LinkId],
     ) -> Option<(SocketAddr, Arc<Link>)> {
         let (settings, mut links) = (node.settings(), node.workers.links());
-        links.retain(|link| link.is_open() && link.is_serving() && !link.is_starting());
+        // In a shutdown no successor follows, and balancers may still route to this node.
+        links.retain(|link| link.serves_pages() && (!link.is_stopping() || !node.shutdown.is_accepting()));
         let first = self.rotation.replace(self.rotation.get().wrapping_add(1)).checked_rem(links.len())?;
         links.rotate_left(first);
         let untried = links.into_iter().filter(|link| !unreachable.contains(&link.id()));
         untried.filter_map(|link| Some((address_of(&link, &settings.config.server)?, link))).min_by_key(
             |(address, link)| {
-                (link.hello().standby, link.is_silent(), !connections.has_own_to(*address), link.page_requests().get())
+                let state = (link.is_stopping(), link.hello().standby, link.is_silent());
+                (state, !connections.has_own_to(*address), link.page_requests().get())
             },
         )
     }

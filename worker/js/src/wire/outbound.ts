@@ -57,6 +57,7 @@ export interface Profile {
   connection_errors: true | undefined;
   replays: true | undefined;
   peer_token: string | undefined;
+  serves_after_signal: true | undefined;
 }
 
 /** The part of HELLO that describes the worker's other links. */

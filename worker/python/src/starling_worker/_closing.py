@@ -1,6 +1,7 @@
 """The steps of a graceful close: the clients leave, their handlers finish, and the nodes confirm the output."""
 
 import logging
+import math
 import time
 from concurrent.futures import Future
 
@@ -33,6 +34,7 @@ class Closing:
         self._deadline: float | None = None
         self._flushes: list[Future[Reply]] | None = None
         self._had_pages = False
+        self._pages_deadline = math.inf
         self._relink_by: float | None = None
         self._ends_links = False
         self._is_unlinking = False
@@ -46,8 +48,9 @@ class Closing:
         """Until then the worker goes on dialing, because a restarted node's clients need its last broadcasts."""
         return self._is_unlinking
 
-    def begin(self, window: float, ends_links: bool) -> None:
+    def begin(self, window: float, ends_links: bool, responses: float = math.inf) -> None:
         frame, now = outgoing.stop(round(window * 1000)), time.monotonic()
+        self._pages_deadline = now + responses
         if self._deadline is None:
             self._deadline = now + window + _GRACE_SECONDS
             for link in self._links:
@@ -77,6 +80,7 @@ class Closing:
         elif seconds_left > _FLUSH_SECONDS and all(flush.done() for flush in self._flushes):
             # The handler of an open page request can still emit, so one more `SYNC` follows the end of the last.
             has_pages = any(not each.exception() and each.result().result.get("pages") for each in self._flushes)
+            has_pages &= self._ends_links or time.monotonic() < self._pages_deadline
             if has_pages or self._had_pages:
                 self._flushes = self._links.sync()
             self._had_pages = has_pages

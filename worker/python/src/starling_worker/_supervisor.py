@@ -133,8 +133,8 @@ class _Supervisor:
                     case ["settle", *_]:
                         futures.wait(worker.flush(), _SETTLE_SECONDS)
                         self._send("settled")
-                    case ["drain", milliseconds, *_] if milliseconds.isdecimal():
-                        worker.drain(min(int(milliseconds), 2**32 - 1) / 1000).result()
+                    case ["drain", *times] if times and all(each.isdecimal() for each in times[:2]):
+                        worker.drain(*(min(int(each), 2**32 - 1) / 1000 for each in times[:2])).result()
                         self._send("drained")
         self._ended.set()
 

@@ -315,12 +315,13 @@ class Worker:
                 # An application that runs as one process must not have its clients split between two versions.
                 is_alone = not self._options.resume and len(set(self._discovery.peers()) - {self.id}) <= 1
                 window = 0 if is_alone else _WINDOW_SECONDS
+            self.profiler.note_closing(self._links)
             self._closing.begin(window, ends_links=True)
 
-    def drain(self, window: float) -> "Future[None]":
-        """As `stop`, but the links stay open, so that the application can still emit."""
+    def drain(self, window: float, responses: float = math.inf) -> "Future[None]":
+        """As `stop`, but the links stay open, so that the application can emit. Pages have `responses` seconds."""
         with self.lock:
-            self._closing.begin(window, ends_links=False)
+            self._closing.begin(window, ends_links=False, responses=responses)
             return self._closing.drained
 
     def abandon_start(self) -> None:

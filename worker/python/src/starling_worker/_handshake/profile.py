@@ -1,5 +1,6 @@
 """Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
 
+import signal
 import sys
 import time
 from collections.abc import Callable, Iterable
@@ -45,6 +46,8 @@ class Profiler:
         self._guarded = False
         self._serving_since: float | None = None
         self._is_set_up = False
+        self._handles_signal = False
+        self._is_closing = False
         self._sent: WeakKeyDictionary[Link, Json] = WeakKeyDictionary()
         self._notices = Notices()
 
@@ -60,6 +63,10 @@ class Profiler:
             profile["replays"] = True
         if self._is_supervised and site.has_peer:
             profile["peer_token"] = peer.TOKEN
+        # A handler may remove itself when it runs.
+        self._handles_signal |= self._is_supervised and signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
+        if self._handles_signal and not self._is_closing:
+            profile["serves_after_signal"] = True
         return profile | ({"http_port": site.http_port} if site.http_port else {})
 
     def settings(self) -> Json:
@@ -110,6 +117,12 @@ class Profiler:
     def note_cluster(self, cluster: Json) -> None:
         self._guarded |= bool(cluster.get("guarded"))
 
+    def note_closing(self, links: Iterable[Link]) -> None:
+        """Lets a node that is shutting down close its port, because a closing worker waits for its last page."""
+        self._is_closing = True
+        if self._handles_signal:
+            self._send(self.profile(), links)
+
     def send_changes(self, links: Iterable[Link]) -> None:
         """Called when the worker begins to serve, and at every later tick."""
         self._serving_since = self._serving_since or time.monotonic()
@@ -122,12 +135,15 @@ class Profiler:
             if is_hidden and self._site.path is None and not self._is_supervised:
                 self._notices.once(_UNKNOWN_PATH)
         profile = self.profile()
+        self._send(profile, links)
+        if self._is_set_up and self._guarded and profile["clients"] is None and not profile["handlers"]:
+            self._notices.once(_NO_CLIENTS)
+
+    def _send(self, profile: Json, links: Iterable[Link]) -> None:
         for link in links:
             if self._sent.get(link) != profile:
                 self._sent[link] = profile
                 link.send(outgoing.profile(profile))
-        if self._is_set_up and self._guarded and profile["clients"] is None and not profile["handlers"]:
-            self._notices.once(_NO_CLIENTS)
 
     def _compare_paths(self) -> None:
         if self._site.path is None or self._node_path is None:

@@ -1,0 +1,56 @@
+//! Closes the client port in a shutdown under `starling start`, when the application serves no more pages.
+//!
+//! A proxy repeats a refused request elsewhere, and turns an accepted one without a response into an error page.
+//!
+//! Invariants:
+//! - The port stays open while a process that handles its stop signal still listens, as the port of a stock server does.
+//! - It closes before any other process gets its signal, so that the responses of that process can finish.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::{platform, shard::context::Context, worker::profile::Profile};
+
+/// A request that arrives between the close of the application's server and the next check gets no response.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// `sessions_ended` is cancelled when no Socket.IO session needs the port any more.
+pub(super) async fn close_port(context: Arc<Context>, sessions_ended: CancellationToken) {
+    sessions_ended.cancelled().await;
+    while page_servers(&context).any(is_listening) {
+        sleep(CHECK_INTERVAL).await;
+    }
+    context.shutdown.port_closed().cancel();
+}
+
+/// The private addresses of the processes that may serve pages after their signal.
+fn page_servers(context: &Context) -> impl Iterator<Item = SocketAddr> {
+    let mut links = context.workers.links();
+    links.retain(|link| link.serves_pages() && link.read_profile(Profile::serves_after_signal) == Some(true));
+    let without_worker = context.application.early_pages().map(|pages| pages.address());
+    links.into_iter().filter_map(|link| link.http_address()).chain(without_worker)
+}
+
+/// Binds the address without listening, which fails only beside a listener. Unlike a connect, no server notices that.
+fn is_listening(address: SocketAddr) -> bool {
+    platform::bound_socket(address, |_| Ok(())).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_closed_server_does_not_listen_although_it_has_connections() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let _ends = (TcpStream::connect(address).unwrap(), server.accept().unwrap());
+        assert!(is_listening(address));
+        drop(server);
+        assert!(!is_listening(address));
+    }
+}
