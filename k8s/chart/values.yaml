@@ -121,9 +121,12 @@ serviceAccountName: ""
 # Gives those pods its token for the Kubernetes API, which Starling itself does not use.
 automountServiceAccountToken: false
 
-# 5 s of preStop and the drain. Raise it with config.drain.window. With application.image, that defaults to
-# 45 s less than this time, and to 60 s at most.
-terminationGracePeriodSeconds: 120
+# How long a pod that is being deleted serves as before, so that balancers stop routing to it before its drain. A cloud
+# balancer that sends traffic directly to the pods needs 15 to 70 s.
+preStopSeconds: 5
+# The time for preStopSeconds and the drain together. Default: preStopSeconds plus 115. Raise it with
+# config.drain.window. With application.image, that window defaults to 40 s less than the drain's time, and to 60 s at most.
+terminationGracePeriodSeconds: null
 # The pause between two pods of a rolling update.
 minReadySeconds: 10
 # A rolling update replaces only the pods with this ordinal or a higher one. Raise it for a canary.

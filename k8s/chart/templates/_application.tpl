@@ -43,7 +43,7 @@ less than 30 s beside its delay and handover, so this is empty if the values set
 {{- $others := list ($drain.delay | default "0s" | toString) ($drain.handover | default "10s" | toString) -}}
 {{- $variables := list (.Values.application).env .Values.extraEnv | toJson -}}
 {{- if and (.Values.application).image (not (hasKey $drain "window")) (not (contains "STARLING_DRAIN__" $variables)) -}}
-  {{- $seconds := sub .Values.terminationGracePeriodSeconds 35 -}}
+  {{- $seconds := sub (include "starling.drainSeconds" .) 30 -}}
   {{- range $others -}}
     {{- $seconds = regexMatch "^[0-9]+s$" . | ternary (sub $seconds (trimSuffix "s" . | atoi)) 0 -}}
   {{- end -}}

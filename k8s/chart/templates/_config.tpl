@@ -52,7 +52,7 @@
   "admin" (dict "keys" (concat $keys (dig "admin" "keys" list $config | default list)))
   "cluster" (dict "mesh_listen" "[::]:3002" "key_file" "/etc/starling-key/cluster.key")
   "store" (dict "dir" "/var/lib/starling")
-  "drain" (dict "grace" (printf "%ds" (sub .Values.terminationGracePeriodSeconds 5)))
+  "drain" (dict "grace" (printf "%ss" (include "starling.drainSeconds" .)))
 ) -}}
 
 {{- range $section, $value := $config -}}

@@ -55,3 +55,16 @@ allowPrivilegeEscalation: false
 capabilities:
   drop: ["ALL"]
 {{- end -}}
+
+{{/* After `helm upgrade --reuse-values` from an earlier chart, the value has no default. */}}
+{{- define "starling.preStopSeconds" -}}
+{{ .Values.preStopSeconds | default 5 | int }}
+{{- end -}}
+
+{{/* The time between SIGTERM and SIGKILL. Kubernetes counts preStop toward the grace period. */}}
+{{- define "starling.drainSeconds" -}}
+{{- $seconds := 115 -}}
+{{- with .Values.terminationGracePeriodSeconds }}{{ $seconds = sub . (include "starling.preStopSeconds" $) }}{{ end -}}
+{{- if lt $seconds 1 }}{{ fail "terminationGracePeriodSeconds includes preStopSeconds, so it must be larger" }}{{ end -}}
+{{- $seconds -}}
+{{- end -}}

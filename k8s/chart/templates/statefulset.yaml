@@ -36,7 +36,7 @@ spec:
   serviceName: {{ $name }}-headless
   # A cold start needs a majority of the nodes, so they must start together. Updates replace one pod at a time.
   podManagementPolicy: Parallel
-  # Some Kubernetes versions ignore this with Parallel. The pause between two pods is then the 5 s of preStop.
+  # Some Kubernetes versions ignore this with Parallel. The pause between two pods is then that of preStop.
   minReadySeconds: {{ .Values.minReadySeconds }}
   updateStrategy:
     type: RollingUpdate
@@ -62,7 +62,7 @@ spec:
         {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add (include "starling.preStopSeconds" .) (include "starling.drainSeconds" .) }}
       # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
       automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
@@ -185,7 +185,7 @@ spec:
             preStop:
               # Lets endpoints remove the pod before SIGTERM starts the drain. The image has no shell to sleep in.
               sleep:
-                seconds: 5
+                seconds: {{ include "starling.preStopSeconds" . }}
           resources: {{- $application.resources | default .Values.resources | toYaml | nindent 12 }}
           {{- if $application }}
           securityContext: {{- $application.securityContext | default dict | toYaml | nindent 12 }}

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 const PLAIN: &str = "the guide's application";
 const COMPLETE: &str = "an application with all options";
+const SLOW_BALANCER: &str = "an application behind a slow balancer";
 const OPTIONS: &str = "--set autoscaling.enabled=true,networkPolicy.enabled=true,tls.secretName=tls \
     --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat \
     --set application.entrypoint={entry.sh},serviceAccountName=chat,automountServiceAccountToken=true \
@@ -20,12 +21,13 @@ pub(super) fn render(renderer: &Renderer) -> Result<Installations> {
     Ok(Installations::from([
         (PLAIN.to_owned(), release("")?),
         (COMPLETE.to_owned(), release(OPTIONS)?),
+        (SLOW_BALANCER.to_owned(), release("--set preStopSeconds=70")?),
         ("the guide's Deployment".to_owned(), render::objects(&[renderer.guide_file("deployment.yaml")])?),
     ]))
 }
 
 pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report) -> Result<()> {
-    for name in [PLAIN, COMPLETE] {
+    for name in [PLAIN, COMPLETE, SLOW_BALANCER] {
         report.add(name, relations::RULES.len(), relations::check(&all[name]));
         files.check(&all[name]).with_context(|| format!("a pod of {name} would not start"))?;
     }
@@ -45,6 +47,9 @@ pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report
         ("TLS listener", files.settings(&all[COMPLETE])?["server"]["listen"].clone(), json!("[::]:17949")),
         ("drain", files.settings(&all[PLAIN])?["drain"]["window"].clone(), json!("1m")),
         ("shorter drain", files.settings(&all[COMPLETE])?["drain"]["window"].clone(), json!("20s")),
+        ("preStop", pod(SLOW_BALANCER, "containers/0/lifecycle/preStop/sleep/seconds"), json!(70)),
+        ("grace period", pod(SLOW_BALANCER, "terminationGracePeriodSeconds"), json!(185)),
+        ("drain after preStop", files.settings(&all[SLOW_BALANCER])?["drain"]["window"].clone(), json!("1m")),
         ("balance", files.settings(&all[COMPLETE])?["cluster"]["balance"].clone(), json!("even")),
         ("route", spec("Ingress", "rules/0/http/paths/0/path"), json!("/")),
         ("autoscaler", spec("HorizontalPodAutoscaler", "metrics/0/resource/name"), json!("cpu")),

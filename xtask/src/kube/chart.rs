@@ -14,7 +14,7 @@ const KEYS: &str = "k8s/chart/files/config-keys.txt";
 const REFERENCE: &str = "docs/reference/configuration-keys.md";
 
 /// Mistakes in the values, each with a text that the error must contain.
-const REFUSED: [(&str, &str); 21] = [
+const REFUSED: [(&str, &str); 22] = [
     ("replicaCount=3", "replicaCount"),
     ("replicas=three", "replicas"),
     ("image.tags=1", "tags"),
@@ -33,6 +33,7 @@ const REFUSED: [(&str, &str); 21] = [
     ("config.namespace[0].name=/,config.namespace[0].allow_joins=member", "config.namespace.allow_joins is not"),
     ("config.auth.jwt=true", "config.auth.jwt is a table"),
     ("config.drain.grace=10m", "use the value terminationGracePeriodSeconds"),
+    ("preStopSeconds=70,terminationGracePeriodSeconds=70", "includes preStopSeconds"),
     ("service.type=LoadBalancer", "needs config.auth"),
     ("ingress.enabled=true,config.auth.anonymous=true", "needs ingress.host"),
     ("autoscaling.enabled=true,autoscaling.maxReplicas=2", "exceeds autoscaling.maxReplicas"),
