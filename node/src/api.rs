@@ -28,7 +28,7 @@ mod publish;
 mod rebalance;
 mod refusal;
 pub(crate) mod relays;
-mod reload;
+pub(crate) mod reload;
 mod response;
 mod rights;
 mod rooms;

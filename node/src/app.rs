@@ -237,9 +237,20 @@ async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, contex
         };
         // A script may send SIGTERM twice on purpose.
         if echo.is_new(clock::now()) || (signal == "SIGTERM" && !context.settings().config.has_application()) {
-            context.shutdown.escalate(signal);
+            if signal == "SIGTERM" && may_linger(context) {
+                context.application.lingering().before_stop().cancel();
+            } else {
+                context.shutdown.escalate(signal);
+            }
         }
     }
+}
+
+/// Whether the supervisor decides when the shutdown begins.
+fn may_linger(context: &Context) -> bool {
+    let is_first =
+        context.shutdown.urgency() == Urgency::None && !context.application.lingering().before_stop().is_cancelled();
+    is_first && context.application.has_worker() && !context.settings().config.drain.linger.is_zero()
 }
 
 async fn heartbeat(context: &Context) {

@@ -23,6 +23,7 @@ mod explain;
 mod fatal;
 mod help;
 mod history;
+mod lingering;
 mod publish;
 mod rebalance;
 mod reload;
@@ -98,7 +99,12 @@ enum Command {
     /// Deploy: stop the application and start it again, while requests wait; exits 0 if it serves.
     Restart(reload::ReloadArgs),
     /// Deploy an application that can run twice: start its new processes while the old ones serve.
-    Reload(reload::ReloadArgs),
+    Reload {
+        #[command(flatten)]
+        linger: reload::LingerArgs,
+        #[command(flatten)]
+        deploy: reload::ReloadArgs,
+    },
     /// Run a cluster of several nodes on this machine, with a demo page that can kill them.
     Dev(DevArgs),
     /// Check, print or create the configuration.
@@ -367,8 +373,8 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
         }
         Command::Start(arguments) => return run_serve(start::load(arguments, None, overrides), serve),
         Command::Check(arguments) => check::run(arguments, overrides, serve),
-        Command::Restart(arguments) => reload::run(arguments, true),
-        Command::Reload(arguments) => reload::run(arguments, false),
+        Command::Restart(arguments) => reload::run(arguments, reload::LingerArgs::default(), true),
+        Command::Reload { linger, deploy } => reload::run(deploy, linger, false),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Config(command) => config::run(&command, overrides),
         Command::Status(node) => node.exit_code(status::run(&node)),

@@ -238,6 +238,12 @@ pub struct Drain {
     /// How long the supervisor waits before it kills a stopping node; zero if unknown. The handover may continue until
     /// shortly before this time, and the node then exits with an error.
     pub grace: Duration,
+    /// How long the processes of `starling start` may keep their clients after a reload or SIGTERM.
+    pub linger: Duration,
+}
+
+impl Drain {
+    pub(crate) const LINGER_MAX: Duration = Duration::from_hours(7 * 24);
 }
 
 /// `[log]`: logging to standard error.

@@ -129,9 +129,11 @@ calls! {
     GET "/api/activity" "activity" Read usage::activity::activity:
         "Reports connections, events and closes over the last hour.";
     GET "/api/drain" "draining" Read drain::draining: "Reports the progress of this node's graceful shutdown.";
-    POST "/api/drain" "drain" Admin drain::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
+    POST "/api/drain" "drain" Admin drain::drain: "Starts a graceful shutdown of this node, as SIGTERM does, but without lingering.";
     GET "/api/reload" "reloading" Admin reload::reloading: "Reports the progress of a reload of the application.";
     POST "/api/reload" "reload" Admin reload::reload: "Replaces the processes of the application of `starling start`.";
+    GET "/api/lingering" "lingering" Read reload::lingering: "Lists the processes of this instance that finish their clients.";
+    POST "/api/lingering/finish" "finish" Admin reload::finish: "Stops the lingering processes of this instance.";
     GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Reports the progress of connection rebalancing.";
     POST "/api/rebalance" "rebalance" Admin operations::rebalance: "Moves connections from nodes with more than their share to the others.";
     POST "/api/explain" "explain" Read rights::explain: "Explains whether a client may perform an action in a room, and which rule decides.";

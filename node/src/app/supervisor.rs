@@ -23,7 +23,7 @@
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
 //! | `summary`, `lost_rooms`, `faults` | The verdict of a deploy: its counts, the rooms that clients have lost, and the events that fail |
 //! | `check` | The steps of `starling check` |
-//! | `stragglers` | The processes that were too slow for their reload |
+//! | `stragglers`, `lingering`, `pool` | The processes that were too slow for their reload, those that finish their clients, and the task that runs them |
 //! | `local_socket` | Lets a command find the application, and pass it variables |
 //! | `signals` | The signals that stop the command, and those for the application |
 //!
@@ -48,6 +48,7 @@ mod facts;
 mod faults;
 mod group;
 mod input;
+mod lingering;
 mod local_socket;
 mod lost_rooms;
 mod members;
@@ -55,6 +56,7 @@ mod objections;
 mod output;
 mod own_processes;
 mod placement;
+mod pool;
 mod ports;
 mod preload;
 mod private_port;
@@ -81,8 +83,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::storage::check_command;
 use self::{
-    control::Control, environment::Environment, execution::Launcher, runner::Runner, signals::Signals,
-    stragglers::Stragglers, vitals::Troubles,
+    control::Control, environment::Environment, execution::Launcher, lingering::Predecessors, runner::Runner,
+    signals::Signals, stragglers::Stragglers, vitals::Troubles,
 };
 pub(crate) use self::{directory::application_directory, ending::ApplicationExit, signals::pass_on_hangup};
 use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
@@ -147,22 +149,31 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
     let control = shared.control.get_or_init(|| control);
     let launcher = Launcher::new(context, &environment, control, &signals)?;
     let (stragglers, run_stragglers) = Stragglers::new();
+    let (predecessors, run_predecessors) = Predecessors::new(context, control);
     let (mut senders, mut runners) = (Vec::new(), Vec::new());
     for number in 0..environment.processes() {
         let (sender, requests) = mpsc::channel(1);
         senders.push(sender);
-        runners.push(deploy::drive(Runner::new(number, &launcher, troubles), requests, &stragglers, &shared.stop));
+        runners.push(deploy::drive(
+            Runner::new(number, &launcher, troubles),
+            requests,
+            &stragglers,
+            &predecessors,
+            &shared.stop,
+        ));
     }
     // Returning drops every process group, which kills it.
     tokio::select! {
         results = join_all(runners) => results.into_iter().collect(),
-        result = signals.until_repeated() => {
+        result = signals.until_repeated(context) => {
             tracing::warn!("killing the application");
             Ok(result?)
         }
         Err(error) = group::reap_orphans() => Err(error.into()),
         Err(error) = signals::pass_on() => Err(error.into()),
         never = run_stragglers => match never {},
+        never = run_predecessors => match never {},
+        never = lingering::before_stop(context, control) => match never {},
         never = control.serve() => match never {},
         never = local_socket::serve(context, &environment) => match never {},
         never = check::run(context, environment.processes()) => match never {},

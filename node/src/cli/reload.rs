@@ -8,9 +8,9 @@ use serde_json::json;
 use super::{
     Exit,
     admin_client::{self, AdminArgs, AdminError},
-    fail, print_error, print_line,
+    fail, lingering, print_error, print_line,
 };
-use crate::{runtime::clock, state::reloads::ReloadReport};
+use crate::{config::Drain, runtime::clock, state::reloads::ReloadReport};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
@@ -33,8 +33,30 @@ pub(super) struct ReloadArgs {
     node: AdminArgs,
 }
 
-pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
+/// The flags that only `reload` has.
+#[derive(Debug, Default, Args)]
+pub(super) struct LingerArgs {
+    /// Let the old processes keep their clients for this long, such as 2h. Wrong for shared state without
+    /// workers.route_by [default: drain.linger].
+    #[arg(long, value_name = "DURATION", value_parser = parse_limit, conflicts_with = "stop_first")]
+    linger: Option<u64>,
+    /// Stop the lingering processes, and start none.
+    #[arg(long, conflicts_with_all = ["linger", "update_env", "force", "stop_first", "timeout"])]
+    finish: bool,
+}
+
+/// Returns seconds.
+fn parse_limit(text: &str) -> Result<u64, &'static str> {
+    let limit = humantime::parse_duration(text).ok().filter(|limit| *limit <= Drain::LINGER_MAX);
+    let limit = limit.ok_or("needs a duration with a unit, such as 2h, of at most a week")?;
+    Ok(limit.as_secs() + u64::from(limit.subsec_nanos() > 0))
+}
+
+pub(super) fn run(arguments: ReloadArgs, LingerArgs { linger, finish }: LingerArgs, is_restart: bool) -> Exit {
     let ReloadArgs { update_env, force, stop_first, timeout, node } = arguments;
+    if finish {
+        return node.exit_code(lingering::finish(&node));
+    }
     let variables = update_env.then(|| env::vars_os().collect());
     let reply = match node.find(update_env).and_then(|target| target.send_update(variables)) {
         Ok(reply) => reply,
@@ -43,6 +65,9 @@ pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
     let mut request = json!({"stop_first": stop_first || is_restart, "restart": is_restart, "force": force});
     if let Some(seconds) = timeout {
         request["timeout_s"] = json!(seconds);
+    }
+    if let Some(seconds) = linger {
+        request["linger_s"] = json!(seconds);
     }
     if let Some(reply) = reply {
         request["ticket"] = json!(reply.ticket);
@@ -83,6 +108,7 @@ fn follow(node: &AdminArgs, mut report: ReloadReport, verb: &str) -> Result<Exit
     }
     if let Some(summary) = report.summary.filter(|_| !node.json) {
         print_line(summary);
+        lingering::print(node);
     }
     if node.json {
         print_line(json!(report));

@@ -49,6 +49,10 @@ pub(super) struct StartArgs {
     /// Clients stay connected during a reload (the worker option `resume`).
     #[arg(long)]
     resume: bool,
+    /// Let old processes keep their clients for this long after a reload or SIGTERM. Wrong for shared state without
+    /// workers.route_by [drain.linger].
+    #[arg(long, value_name = "DURATION")]
+    linger: Option<String>,
     /// Configuration file of the node (TOML).
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -70,6 +74,7 @@ pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &st
     if !arguments.replay.is_empty() {
         sources.flags.push(Flag { name: "--replay", path: "replay.events", raw: Raw::List(arguments.replay) });
     }
+    sources.flags.extend(arguments.linger.iter().map(|limit| commands::flag("--linger", "drain.linger", limit)));
     if arguments.balance {
         sources.flags.push(commands::flag("--balance", "cluster.balance", "even"));
     }

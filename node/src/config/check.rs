@@ -98,11 +98,12 @@ impl Checker<'_> {
     }
 
     fn drain(&mut self) {
-        let Drain { delay, window, handover, grace } = self.config.drain;
+        let Drain { delay, window, handover, grace, linger } = self.config.drain;
         for (path, value) in [("drain.delay", delay), ("drain.window", window), ("drain.handover", handover)] {
             self.within(path, &value, &Duration::ZERO, &HOUR);
         }
         self.within("drain.grace", &grace, &Duration::ZERO, &(24 * HOUR));
+        self.within("drain.linger", &linger, &Duration::ZERO, &Drain::LINGER_MAX);
         let needed = [delay, window, handover].into_iter().fold(STOP_MARGIN, Duration::saturating_add);
         if !grace.is_zero() && grace < needed {
             let message = format!(

@@ -79,6 +79,7 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
             window: Duration::from_secs(60),
             handover: Duration::from_secs(10),
             grace: Duration::ZERO,
+            linger: Duration::ZERO,
         },
         namespaces: Vec::new(),
         log: Log { format: LogFormat::Text, filter: "info".to_owned() },

@@ -20,7 +20,11 @@ use crate::{
     config::AdapterMode,
     metrics::{Label as _, WorkerMove},
     runtime::clock,
-    state::{NodeState, application::sharing::SharingReport, view::running_peers},
+    state::{
+        NodeState,
+        application::{lingering::LingeringReport, sharing::SharingReport},
+        view::running_peers,
+    },
     worker::link::Link,
 };
 
@@ -120,7 +124,7 @@ pub(crate) struct WorkerReport {
     pub(crate) id: String,
     /// The name that the worker states.
     pub(crate) name: String,
-    /// `active`, `standby`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
+    /// `active`, `standby`, `lingering`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
     pub(crate) state: String,
     /// `local` for a process of this instance, `quic` for a link that its own node carries, or `tcp`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -144,6 +148,9 @@ pub(crate) struct WorkerReport {
     /// The event whose handlers have recently run longest. Present only while the wait is at least a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) slow_event: Option<String>,
+    /// What it still has while it lingers. Only its own node reports that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lingering: Option<LingeringReport>,
 }
 
 impl WorkerReport {
@@ -153,6 +160,7 @@ impl WorkerReport {
             (link.is_stopping(), "stopping"),
             (!link.is_serving() && !link.is_foreign(), "job"),
             (!link.is_responsive(), "slow"),
+            (link.lingers(), "lingering"),
             (hello.standby, "standby"),
         ];
         WorkerReport {
@@ -165,6 +173,7 @@ impl WorkerReport {
             blocked_ms: link.blocked_ms(),
             wait_ms: link.is_probed().then(|| u64::try_from(link.wait().duration(now).as_millis()).unwrap_or(u64::MAX)),
             slow_event: link.wait().slow_event(now),
+            lingering: node.application.lingering().report().remove(&hello.id),
             refusing: node.workers.refusals_of(link),
             position: (!link.is_silent()).then(|| link.visible()),
         }

@@ -79,7 +79,7 @@ pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &m
     let context = trace_invalid(node, client, request, refusal);
     let mut links = node.workers.links().into_iter();
     let Some(link) = links.find(|link| {
-        link.takes_clients()
+        link.takes_new_clients()
             && link.read_profile(Profile::wants_connection_errors) == Some(true)
             && link.is_responsive()
             && link.queued_bytes() < QUEUED_BYTES_MAX

@@ -144,7 +144,7 @@ async fn take_turn<'a>(
 /// Whether more of the node's own processes are about to take clients.
 fn awaits_processes(node: &NodeState, now: Instant) -> bool {
     let expected = node.settings().config.launch.as_ref().map_or(0, |launch| usize::from(launch.processes));
-    let ready = || node.workers.links().iter().filter(|link| link.takes_clients() && !link.is_foreign()).count();
+    let ready = || node.workers.links().iter().filter(|link| link.takes_new_clients() && !link.is_foreign()).count();
     expected > 1 && node.workers.pacing().awaits_processes(ready(), expected, now)
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod early_pages;
+pub(crate) mod lingering;
 pub(crate) mod ports;
 pub(crate) mod repeats;
 pub(crate) mod sharing;
@@ -17,7 +18,8 @@ use std::{
 use parking_lot::Mutex;
 
 use self::{
-    certificates::OwnCertificates, early_pages::EarlyPages, ports::ApplicationPorts, repeats::Repeats, sharing::Sharing,
+    certificates::OwnCertificates, early_pages::EarlyPages, lingering::Lingering, ports::ApplicationPorts,
+    repeats::Repeats, sharing::Sharing,
 };
 use crate::config::NodeConfig;
 
@@ -28,6 +30,7 @@ pub(crate) struct Application {
     certificates: OwnCertificates,
     sharing: Sharing,
     repeats: Repeats,
+    lingering: Lingering,
     /// The ids of the workers in this node's own processes.
     workers: Mutex<BTreeSet<String>>,
     /// Each other copy stands for a process whose inspector is open.
@@ -99,6 +102,10 @@ impl Application {
     /// Whether a stock server has taken its address back, so that a request which the node still has can never reach it.
     pub(crate) fn bypasses_node(&self, config: &NodeConfig) -> bool {
         self.sharing.is_stock() && self.ports.addresses().is_empty() && !config.has_public_client_port()
+    }
+
+    pub(crate) fn lingering(&self) -> &Lingering {
+        &self.lingering
     }
 
     pub(crate) fn repeats(&self) -> &Repeats {

@@ -30,6 +30,8 @@ pub(crate) enum Condition {
     Joined,
     /// The node is shutting down and draining its connections. Never cleared.
     Draining,
+    /// The instance finishes its clients after SIGTERM, before its shutdown begins. Never cleared.
+    Lingering,
 }
 
 /// What is wrong with the application of `starling start`.
@@ -64,6 +66,7 @@ pub(crate) struct Health {
     listening: AtomicBool,
     joined: AtomicBool,
     draining: AtomicBool,
+    lingering: AtomicBool,
     /// The name of the first thread that ended unexpectedly.
     ended_thread: OnceLock<&'static str>,
     start: Instant,
@@ -115,6 +118,7 @@ impl Health {
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            lingering: AtomicBool::new(false),
             ended_thread: OnceLock::new(),
             start: now,
             heartbeats: threads.iter().map(|name| (name.clone(), AtomicU64::new(0))).collect(),
@@ -126,6 +130,7 @@ impl Health {
             Condition::Listening => &self.listening,
             Condition::Joined => &self.joined,
             Condition::Draining => &self.draining,
+            Condition::Lingering => &self.lingering,
         }
     }
 
@@ -253,7 +258,9 @@ impl Health {
             Check { why: self.waiting(), ..check("joined", self.is(Condition::Joined)) },
             check("not_draining", !self.is(Condition::Draining)),
         ];
-        let mut report = report(checks.into_iter().chain(self.ended_thread()).chain(self.stuck_slots()));
+        let lingering = self.is(Condition::Lingering).then(|| check("not_lingering", false));
+        let mut report =
+            report(checks.into_iter().chain(lingering).chain(self.ended_thread()).chain(self.stuck_slots()));
         if let Some(why) = self.missing_workers() {
             report.ok = false;
             report.checks.push(Check { why: Some(why), ..check("workers", false) });

@@ -47,6 +47,8 @@ pub(crate) struct ReloadOptions {
     pub(crate) ticket: Option<u64>,
     /// How long a new process may take to serve. By default that follows the last start.
     pub(crate) timeout: Option<Duration>,
+    /// How long the old processes may keep their clients. Zero unless the strategy is `StartFirst`.
+    pub(crate) linger: Duration,
 }
 
 /// The progress of one reload.
@@ -250,6 +252,11 @@ impl Reloads {
             |(options, last): &(ReloadOptions, ReloadReport)| last.running && options.strategy != Strategy::StartFirst;
         let is_running = self.recent.borrow().back().is_some_and(stops_first);
         is_running || self.holds.lock().iter().filter_map(Weak::upgrade).any(|until| clock::now() < *until)
+    }
+
+    /// Whether a reload runs whose old processes are to keep their clients.
+    pub(crate) fn will_linger(&self) -> bool {
+        self.recent.borrow().back().is_some_and(|(options, last)| last.running && !options.linger.is_zero())
     }
 
     pub(crate) fn hold(&self, until: Instant) -> Hold {

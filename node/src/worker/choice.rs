@@ -7,8 +7,8 @@ use super::link::{Link, LinkId};
 /// Equally loaded workers are taken in turn by `rotation`, so that nodes do not all prefer the same one. Standby
 /// workers are ranked by id alone, so that all nodes do choose the same one.
 pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize) -> Option<&'a Link> {
-    let (serving, others): (Vec<_>, Vec<_>) =
-        links.filter(|link| link.is_open()).filter(|link| !link.is_foreign()).partition(|link| link.is_serving());
+    let eligible = links.filter(|link| link.is_open() && !link.is_foreign() && !link.is_replaced());
+    let (serving, others): (Vec<_>, Vec<_>) = eligible.partition(|link| link.is_serving());
     let (standby, mut active): (Vec<_>, Vec<_>) = serving.into_iter().partition(|link| link.hello().standby);
     if active.is_empty() {
         // A starting worker may have handlers by the time that it replies.
@@ -24,7 +24,7 @@ pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize)
 
 /// Records that a new connection went to `chosen`.
 pub(crate) fn note_choice<'a>(links: impl Iterator<Item = &'a Link> + Clone, chosen: LinkId) {
-    let workers = links.clone().filter(|link| link.takes_clients() && !link.hello().standby).count();
+    let workers = links.clone().filter(|link| link.takes_new_clients() && !link.hello().standby).count();
     links.for_each(|link| link.admissions().note_turn(link.id() == chosen, workers));
 }
 

@@ -81,7 +81,7 @@ impl Link {
             output_bytes_max: OUTPUT_BYTES_MAX + 2 * max_payload,
             credit: AtomicI64::new(i64::try_from(hello.window).unwrap_or(CREDIT_MAX).min(CREDIT_MAX)),
             profile: Mutex::new(hello.profile.clone()),
-            duty: Duty::new(hello.profile.is_none()),
+            duty: Duty::new(hello.profile.is_none(), hello.profile.as_ref().is_some_and(Profile::lingers)),
             last: AtomicU64::new(if let Start::Continued { after, .. } = hello.start { after } else { hello.position }),
             hello,
             ..Link::default()
@@ -306,6 +306,7 @@ impl Link {
     }
 
     pub(crate) fn set_profile(&self, profile: Profile) {
+        self.duty.set_lingering(profile.lingers());
         *self.profile.lock() = Some(profile);
     }
 
@@ -340,19 +341,33 @@ impl Link {
         !self.is_stopping() && !self.has_ended()
     }
 
-    /// Whether the worker can respond to a page request, also if it is stopping.
+    /// Whether the worker may get a page request, also if it is stopping.
     pub(crate) fn serves_pages(&self) -> bool {
-        !self.has_ended() && self.is_serving() && !self.is_starting()
+        !self.has_ended() && self.is_serving() && !self.is_starting() && !self.is_replaced()
     }
 
-    /// Whether the worker decides about new clients now.
+    /// Whether the worker decides about clients now. If it lingers, those may be only the clients of its open keys.
     pub(crate) fn takes_clients(&self) -> bool {
         self.is_open() && self.is_serving() && !self.is_starting()
     }
 
+    /// Whether the worker keeps its connections and its open keys, and gets no new key.
+    pub(crate) fn lingers(&self) -> bool {
+        self.duty.is_lingering()
+    }
+
+    /// Whether the worker lingers, and also gets no pages and no clients without a key.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.lingers() && !self.duty.is_last_resort()
+    }
+
+    pub(crate) fn takes_new_clients(&self) -> bool {
+        self.takes_clients() && !self.is_replaced()
+    }
+
     /// Whether the worker can take the connections of other workers now.
     pub(crate) fn can_resume(&self) -> bool {
-        self.hello.resume && self.duty.is_ready() && self.is_open() && self.is_serving() && !self.is_silent()
+        self.hello.resume && self.duty.is_ready() && self.takes_new_clients() && !self.is_silent()
     }
 
     pub(crate) fn is_responsive(&self) -> bool {

@@ -34,6 +34,8 @@ pub(crate) struct Profile {
     replays: bool,
     /// It has a listener for `connection_error`.
     connection_errors: bool,
+    /// It keeps its connections and its open keys, and wants no others.
+    lingers: bool,
     peer_token: Option<PeerToken>,
     /// Its process handles the stop signal, and has not begun to close the worker.
     serves_after_signal: bool,
@@ -73,6 +75,10 @@ impl Profile {
 
     pub(crate) fn wants_connection_errors(&self) -> bool {
         self.connection_errors
+    }
+
+    pub(crate) fn lingers(&self) -> bool {
+        self.lingers
     }
 
     pub(crate) fn replays(&self) -> bool {

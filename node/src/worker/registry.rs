@@ -186,7 +186,7 @@ impl Registry {
 
     /// The number of clients that a worker has refused in a row, if it evidently refuses all and still gets some.
     pub(crate) fn refusals_of(&self, link: &Link) -> Option<u32> {
-        link.admissions().refuses_all(&self.admissions, clock::now()).filter(|_| link.takes_clients())
+        link.admissions().refuses_all(&self.admissions, clock::now()).filter(|_| link.takes_new_clients())
     }
 
     pub(crate) fn remove(&self, id: LinkId) {

@@ -8,9 +8,9 @@ use std::{cmp::Reverse, sync::Arc};
 use super::{command::Hello, link::Link, route::RouteKey};
 
 /// The key's worker. A silent worker keeps its keys, because it has their state, and the nodes may not agree that
-/// it is silent.
+/// it is silent. A lingering worker gets only the keys that it reports as open.
 pub(crate) fn worker<'a>(key: RouteKey, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
-    links.filter(|link| link.takes_clients()).max_by_key(|link| rank(key, link))
+    links.filter(|link| link.takes_clients() && !link.lingers()).max_by_key(|link| rank(key, link))
 }
 
 /// The worker with the highest rank has the key. Among standbys that is the one which gets all other clients too.

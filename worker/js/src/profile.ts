@@ -37,6 +37,7 @@ export class Profiler {
   /** Stays true, because a listener that was added with `once` is gone after its signal. */
   #handlesSignal = false;
   #isClosing = false;
+  #lingers = false;
   #inspectionsAsJob = 0;
   #stopTicks: (() => void) | undefined;
 
@@ -63,6 +64,7 @@ export class Profiler {
       peer_token: this.#httpPort ? undefined : this.#hosting?.router.token,
       serves_after_signal: (this.#hosting && !this.#isClosing && (this.#handlesSignal ||= handlesSignal())) || undefined,
       presence: this.#presence,
+      lingers: this.#lingers || undefined,
       connection_errors: this.#engine.listenerCount("connection_error") > 0 || undefined,
     };
   }
@@ -86,6 +88,12 @@ export class Profiler {
   /** Lets a node that is shutting down close its port, because a closing worker waits for its last page. */
   noteClosing(): void {
     this.#isClosing = true;
+    this.update();
+  }
+
+  /** Sets whether the nodes assign only the clients of open keys to this worker. */
+  linger(isOn: boolean): void {
+    this.#lingers = isOn;
     this.update();
   }
 

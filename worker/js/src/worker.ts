@@ -231,6 +231,21 @@ export class Worker implements Starling {
     this.#engine.stopping = isOn || this.#closer.isClosing;
   }
 
+  /** Sets whether a key of `workers.route_by` stays with this worker for a while after its last connection. */
+  keepKeys(isOn: boolean): void {
+    this.#keys.keep(isOn);
+  }
+
+  /** Sets whether this worker gets only the clients of its open keys. */
+  linger(isOn: boolean): void {
+    this.#profiler.linger(isOn);
+  }
+
+  /** The numbers of its connections and of its keys, on all nodes. */
+  get load(): [clients: number, keys: number] {
+    return [this.#engine.clientsCount, this.#keys.count];
+  }
+
   /** Limits operations to this worker's clients, unless a session that recovers on another worker would miss them. */
   isolate(isOn: boolean): void {
     this.#broadcaster.isIsolated = isOn && !this.#sessions.hasRecovery;

@@ -36,8 +36,12 @@ use super::{
     stock, storage,
 };
 use crate::{
-    links::vetting::Vetting, logging::log_limit::warn_limited, net::dual_stack::Binding, runtime::clock,
-    shard::context::Context, state::application::sharing::AdapterUse,
+    links::vetting::Vetting,
+    logging::log_limit::warn_limited,
+    net::dual_stack::Binding,
+    runtime::clock,
+    shard::context::Context,
+    state::application::{lingering::Load, sharing::AdapterUse},
 };
 
 const LINE_BYTES_MAX: u64 = 256 * 1024;
@@ -61,6 +65,9 @@ struct Announcement {
     /// Whether it follows `isolate`, as a plain one does.
     #[serde(default)]
     isolates: bool,
+    /// Whether it follows `keep` and `linger`.
+    #[serde(default)]
+    lingers: bool,
     /// Whether it has loaded the package of an adapter.
     #[serde(default)]
     expects_adapter: bool,
@@ -103,6 +110,8 @@ impl Control {
         let mut executions = self.executions.lock();
         executions.retain(|_, members| members.strong_count() > 0);
         executions.insert(token.clone(), Arc::downgrade(&members));
+        drop(executions);
+        self.review_isolation();
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
     }
 
@@ -123,7 +132,7 @@ impl Control {
     pub(super) fn restore_options(&self) {
         let running = self.running();
         let find = |id: &str| running.iter().find_map(|members| Some((members.all().remove(id)?, members.site())));
-        let mut serving = self.context.workers.links().into_iter().rev().filter(|link| link.takes_clients());
+        let mut serving = self.context.workers.links().into_iter().rev().filter(|link| link.takes_new_clients());
         if let Some((member, site)) = serving.find_map(|link| find(&link.hello().id)) {
             ports::apply_certificate(&self.context, site, &site.bindings());
             adopt(&self.context, &member.options);
@@ -135,7 +144,11 @@ impl Control {
         Ports::new(&self.context, self.running().iter().flat_map(|members| members.site().bindings()).collect())
     }
 
-    fn running(&self) -> Vec<Arc<Members>> {
+    pub(super) fn review_isolation(&self) {
+        Members::review_isolation(&self.running());
+    }
+
+    pub(super) fn running(&self) -> Vec<Arc<Members>> {
         self.executions.lock().values().filter_map(Weak::upgrade).collect()
     }
 
@@ -261,14 +274,18 @@ impl Control {
 
     /// Applies an announcement. Returns the reply, or the reason for refusing the execution.
     fn accept(&self, members: &Members, id: &str, announcement: Announcement) -> Result<String, String> {
-        let Announcement { pid, plain, isolates, expects_adapter, processes, settings, server, adapter, .. } =
-            announcement;
+        let Announcement {
+            pid, plain, isolates, lingers, expects_adapter, processes, settings, server, adapter, ..
+        } = announcement;
         let node = &self.context;
         let adapter = adapter.ok_or(TOO_OLD)?;
         adapter::check(&node.settings().config, &adapter)?;
         own_processes::check(node, members, adapter.name.is_some(), processes)?;
-        adopt(node, &settings);
-        adapter::report(node, &server, &adapter);
+        // A server that lingers may replace one of its children, which has the old options.
+        if !members.is_replaced() {
+            adopt(node, &settings);
+            adapter::report(node, &server, &adapter);
+        }
         members.site().set_stock(None);
         let kind = match (plain, isolates) {
             (true, _) => Kind::Plain,
@@ -277,7 +294,7 @@ impl Control {
         };
         members.update(id, |it| {
             (it.pid, it.kind, it.expects_adapter) = (pid, kind, expects_adapter);
-            (it.options, it.adapter) = (settings, Some(adapter));
+            (it.options, it.adapter, it.can_linger) = (settings, Some(adapter), lingers);
         });
         self.divide_if_undecided(members);
         node.application.add_worker(id);
@@ -334,10 +351,13 @@ impl Control {
                     Some(b"listener /") => self.note_listener(Some("/")),
                     Some(b"listener *") => self.note_listener(Some("*")),
                     Some(b"listener none") => self.note_listener(None),
-                    Some(line) => match received_in(line) {
-                        Some(messages) => self.context.application.sharing().note_received(messages, clock::now()),
-                        None => announced = serde_json::from_slice(line).ok(),
-                    },
+                    Some(line) if let Some([messages]) = numbers_after("received", line) => {
+                        self.context.application.sharing().note_received(messages, clock::now());
+                    }
+                    Some(line) if let Some([clients, keys]) = numbers_after("lingering", line) => {
+                        members.update(&id, |member| member.load = Some(Load { clients, keys }));
+                    }
+                    Some(line) => announced = serde_json::from_slice(line).ok(),
                     None => break,
                 },
                 Ok(()) = requests.changed() => {}
@@ -350,8 +370,9 @@ impl Control {
     }
 }
 
-fn received_in(line: &[u8]) -> Option<u64> {
-    str::from_utf8(line).ok()?.strip_prefix("received ")?.parse().ok()
+fn numbers_after<const N: usize>(verb: &str, line: &[u8]) -> Option<[u64; N]> {
+    let words = str::from_utf8(line).ok()?.strip_prefix(verb)?.strip_prefix(' ')?.split(' ');
+    words.map(|word| word.parse().ok()).collect::<Option<Vec<u64>>>()?.try_into().ok()
 }
 
 struct Lines {

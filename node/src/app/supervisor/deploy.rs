@@ -4,7 +4,7 @@
 //! - A restart starts no process before all have stopped. A reload replaces one after the other, and ends at a failure.
 //! - A failed reload leaves the directory and the variables as they were.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::sync::{Barrier, mpsc, oneshot};
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     execution::Launcher,
+    lingering::Predecessors,
     replacement::{Failure, Replacement, STOPPING},
     runner::Runner,
     stragglers::Stragglers,
@@ -47,6 +48,7 @@ pub(super) async fn drive<'a>(
     mut runner: Runner<'a>,
     mut requests: mpsc::Receiver<Request>,
     stragglers: &Stragglers<'a>,
+    predecessors: &Predecessors<'a>,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let shutdown = &runner.launcher().node().shutdown;
@@ -59,7 +61,7 @@ pub(super) async fn drive<'a>(
                 applied.inspect_err(|_| shutdown.request(Urgency::Paced, "the application did not start"))?;
             }
             Some(Request { options, stopped, done }) = requests.recv() => {
-                let replacement = Replacement::new(&mut runner, stragglers, options);
+                let replacement = Replacement::new(&mut runner, stragglers, predecessors, options);
                 let _ = done.send(match options.strategy {
                     Strategy::StartFirst => Box::pin(replacement.reload()).await,
                     Strategy::StopFirst | Strategy::Restart => Box::pin(replacement.restart(&stopped)).await,
@@ -68,7 +70,8 @@ pub(super) async fn drive<'a>(
         }
     }
     drop(requests);
-    tokio::join!(runner.shut_down(), stragglers.stop()).0
+    let lingering = predecessors.shorten(runner.number(), Duration::ZERO);
+    tokio::join!(runner.shut_down(), stragglers.stop(), lingering).0
 }
 
 pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Request>]) -> ! {
@@ -84,7 +87,8 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         let has_peers = node.workers.links().iter().any(|link| link.is_foreign() && link.is_open());
         let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, runners).await.err();
-        if failure.is_none() {
+        // The clients of a lingering process have not had to return.
+        if failure.is_none() && options.linger.is_zero() {
             count.note_replaced();
         }
         // After a failed restart, requests wait at the old addresses for the next process.

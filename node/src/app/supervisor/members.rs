@@ -5,7 +5,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
-use crate::state::application::sharing::AdapterUse;
+use crate::state::application::{lingering::Load, sharing::AdapterUse};
 
 /// The most objections that are reported for one execution.
 const OBJECTIONS_MAX: usize = 16;
@@ -32,6 +32,9 @@ pub(super) struct Member {
     /// Its reply to `settle`: whether it is ready for its signal.
     pub(super) settled: Option<bool>,
     pub(super) drained: bool,
+    pub(super) can_linger: bool,
+    /// What it has last reported while it lingers.
+    pub(super) load: Option<Load>,
 }
 
 impl Member {
@@ -67,13 +70,40 @@ struct Settle {
     needs_handler: bool,
 }
 
+/// Whether the workers finish their clients, and why.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Linger {
+    #[default]
+    No,
+    /// A successor is starting. They already keep their keys, which it could otherwise get in a client's reconnect.
+    Soon,
+    /// A successor takes all other clients and the pages.
+    Replaced,
+    /// The instance is about to stop. They also serve the visitors that a balancer still sends to it.
+    Stopping,
+}
+
+impl Linger {
+    /// The flags of `keep` and of `linger`.
+    fn flags(self) -> [u8; 2] {
+        match self {
+            Linger::No => [0, 0],
+            Linger::Soon => [1, 0],
+            Linger::Replaced | Linger::Stopping => [1, 1],
+        }
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 pub(super) struct Requests {
     /// Whether another generation runs.
     is_isolated: bool,
     /// Whether the execution has several workers, which must not reach each other's clients.
     is_divided: bool,
+    /// Whether an isolated generation lingers.
+    is_beside_lingering: bool,
     is_leaving: bool,
+    linger: Linger,
     settle: Settle,
     drain: Option<Drain>,
 }
@@ -84,9 +114,13 @@ impl Requests {
     pub(super) fn advance(&mut self, wanted: Requests, is_revised: bool) -> String {
         let sent = std::mem::replace(self, wanted);
         let Settle { responses, needs_handler, .. } = wanted.settle;
-        let [was_isolated, is_isolated] = [sent, wanted].map(|it| it.is_isolated || it.is_divided);
+        let [was_isolated, is_isolated] =
+            [sent, wanted].map(|it| it.is_isolated || it.is_divided || it.is_beside_lingering);
+        let [[kept, lingered], [keeps, lingers]] = [sent, wanted].map(|it| it.linger.flags());
         let lines = [
             (is_isolated != was_isolated, format!("isolate {}\n", u8::from(is_isolated))),
+            (keeps != kept, format!("keep {keeps}\n")),
+            (lingers != lingered, format!("linger {lingers}\n")),
             (wanted.is_leaving != sent.is_leaving, format!("leaving {}\n", u8::from(wanted.is_leaving))),
             (wanted.settle != sent.settle, format!("settle {} {}\n", responses.as_millis(), u8::from(needs_handler))),
         ];
@@ -191,6 +225,26 @@ impl Members {
 
     pub(super) fn isolate(&self, is_isolated: bool) {
         self.requests.send_modify(|requests| requests.is_isolated = is_isolated);
+    }
+
+    pub(super) fn can_linger(&self) -> bool {
+        self.by_id.borrow().values().all(|member| member.can_linger)
+    }
+
+    pub(super) fn linger(&self, linger: Linger) {
+        self.requests.send_if_modified(|requests| std::mem::replace(&mut requests.linger, linger) != linger);
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        self.requests.borrow().linger == Linger::Replaced
+    }
+
+    /// Isolates all `executions` for as long as one lingers that its reload has isolated.
+    pub(super) fn review_isolation(executions: &[Arc<Members>]) {
+        let is_needed = executions.iter().any(|members| members.is_replaced() && members.requests.borrow().is_isolated);
+        for members in executions {
+            members.requests.send_modify(|requests| requests.is_beside_lingering = is_needed);
+        }
     }
 
     /// Isolates the workers from each other if there are several.

@@ -38,6 +38,10 @@ impl<'a> Ports<'a> {
         Ok(())
     }
 
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requested.is_empty()
+    }
+
     /// Closes the addresses of earlier versions.
     pub(super) async fn close_unused(&self) {
         self.node.application.ports().close(|held| !self.is_requested(held)).await;

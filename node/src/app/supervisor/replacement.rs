@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or
 //!   signalled, a failure returns the clients to it.
+//! - With a time to linger, that stop is postponed. Only a deploy that succeeds, or stops first, ends an earlier lingering.
 //! - A process is never stopped merely because it is slow to start.
 
 use std::{pin::pin, time::Duration};
@@ -16,13 +17,15 @@ use super::{
     exclusive::Holdings,
     execution::{Execution, Occasion},
     group::Processes,
+    lingering::{Predecessors, TOO_OLD},
+    members::{Linger, Member},
     output::Output,
     preload,
     returns::{Decisions, Returns},
     runner::{Change, Runner, STARTED_AFTER},
     stock,
     stragglers::Stragglers,
-    workers::{POLL_INTERVAL, Workers, until},
+    workers::{POLL_INTERVAL, Workers, runs_alone, until},
 };
 use crate::{
     shard::context::Context,
@@ -40,6 +43,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// A lock counts if it is held in so many samples. That of a database's transaction is not.
 const SAMPLES: usize = 8;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(125);
+const SPLITS_STATE: &str = "without workers.route_by, the clients of the lingering process share no state with new or \
+                            reconnecting ones; `starling reload --finish` stops it";
 pub(super) const STOPPING: &str = "the node is shutting down";
 
 /// Why a deploy has failed.
@@ -84,13 +89,19 @@ impl<'a> Candidate<'a> {
 pub(super) struct Replacement<'s, 'a> {
     runner: &'s mut Runner<'a>,
     stragglers: &'s Stragglers<'a>,
+    predecessors: &'s Predecessors<'a>,
     node: &'a Context,
     options: ReloadOptions,
 }
 
 impl<'s, 'a> Replacement<'s, 'a> {
-    pub(super) fn new(runner: &'s mut Runner<'a>, stragglers: &'s Stragglers<'a>, options: ReloadOptions) -> Self {
-        Replacement { node: runner.launcher().node(), runner, stragglers, options }
+    pub(super) fn new(
+        runner: &'s mut Runner<'a>,
+        stragglers: &'s Stragglers<'a>,
+        predecessors: &'s Predecessors<'a>,
+        options: ReloadOptions,
+    ) -> Self {
+        Replacement { node: runner.launcher().node(), runner, stragglers, predecessors, options }
     }
 
     /// Stops the old process, waits until the other runners at `stopped` have done so, and starts the new one.
@@ -99,6 +110,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
         self.progress("stopping the old process");
         // The process that has served saves its state last.
         self.stragglers.stop().await;
+        if self.options.strategy != Strategy::StartFirst {
+            self.limit_predecessors().await;
+        }
         self.runner.stop(Occasion::Restart).await;
         tokio::select! {
             biased;
@@ -121,7 +135,10 @@ impl<'s, 'a> Replacement<'s, 'a> {
         let result = self.while_running(&mut new, serves).await;
         self.runner.replace(new).await;
         let reason = match result {
-            Ok(()) => return Ok(()),
+            Ok(()) => {
+                self.limit_predecessors().await;
+                return Ok(());
+            }
             Err(Fault::Late(reason)) => {
                 self.runner.hold_requests();
                 format!("{reason}; it keeps starting, and --timeout would wait longer")
@@ -146,7 +163,12 @@ impl<'s, 'a> Replacement<'s, 'a> {
             ));
         }
         let (holdings, old_workers) = (self.holdings(old).await?, old.workers());
+        let may_linger = !self.options.linger.is_zero() && !old_workers.members().all().is_empty();
+        if may_linger && !old_workers.members().can_linger() {
+            return Err(Failure::new(format!("{TOO_OLD}: deploy a newer one with `starling reload --linger 0s`")));
+        }
         let mut new = self.start(true)?;
+        old_workers.linger(if may_linger { Linger::Soon } else { Linger::No });
         let candidate = Candidate::of(&new);
         let is_isolated = old_workers.is_isolable() && old_workers.others() == 0;
         for workers in [&old_workers, &candidate.workers] {
@@ -155,10 +177,20 @@ impl<'s, 'a> Replacement<'s, 'a> {
         let takes_over = async {
             self.probe(&candidate, old_workers.members().all().is_empty()).await?;
             compare_ports(&holdings, &candidate).await?;
-            self.hand_over(old, &candidate.workers).await
+            if may_linger && self.begin_lingering(&old_workers).await {
+                return Ok(None);
+            }
+            self.hand_over(old, &candidate.workers).await.map(Some)
         };
         let (result, survivor) = match self.while_running(&mut new, takes_over).await {
-            Ok(handover) => (self.retire(new, handover).await, candidate.workers),
+            Ok(None) => {
+                self.limit_predecessors().await;
+                if let Some(old) = self.runner.replace(new).await {
+                    self.predecessors.add(self.runner.number(), old, self.options.linger);
+                }
+                (Ok(()), candidate.workers)
+            }
+            Ok(Some(handover)) => (self.retire(new, handover).await, candidate.workers),
             Err(fault) => (Err(self.discard(new, &old_workers, fault).await), old_workers),
         };
         survivor.members().isolate(false);
@@ -242,6 +274,24 @@ impl<'s, 'a> Replacement<'s, 'a> {
         }
     }
 
+    /// Returns false if the old process has to stop at once after all.
+    async fn begin_lingering(&self, old: &Workers<'a>) -> bool {
+        self.progress("waiting for the old process to linger");
+        let (lingers, members) = (old.begin_lingering().await, old.members().all());
+        let is_single = runs_alone(self.node) && members.len() == 1 && members.values().all(Member::lacks_adapter);
+        if !lingers {
+            self.warn("the old process does not respond, so it does not linger");
+        } else if is_single && self.node.settings().config.workers.route_by.is_none() {
+            self.warn(SPLITS_STATE);
+        }
+        lingers
+    }
+
+    /// Applies this deploy's limit to the processes that linger from earlier ones.
+    fn limit_predecessors(&self) -> impl Future<Output = ()> + use<'s, 'a> {
+        self.predecessors.shorten(self.runner.number(), self.options.linger)
+    }
+
     /// Takes the steps that can still be undone.
     async fn hand_over(&self, old: &Execution<'a>, new: &Workers<'a>) -> Result<Handover, Fault> {
         self.progress("waiting for the handlers and HTTP responses of the old process");
@@ -259,6 +309,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
 
     async fn discard(&self, new: Execution<'a>, old: &Workers<'a>, fault: Fault) -> Failure {
         old.pause(false);
+        old.linger(Linger::No);
         let (reason, output) = match fault {
             Fault::Failed(reason) => (reason, new.discard().await),
             Fault::Late(reason) => {
@@ -283,7 +334,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
             until(|| links.iter().all(|link| link.has_ended() || link.connections() == 0)).await;
             returns.check(&workers, Duration::ZERO).await.map_err(|why| format!("{why}, and the old one has stopped"))
         };
-        let mut retired = pin!(async { tokio::join!(old.finish(Occasion::Reload, is_settled), admits).1 });
+        let earlier = self.limit_predecessors();
+        let mut retired = pin!(async { tokio::join!(old.finish(Occasion::Reload, is_settled), admits, earlier).1 });
         let mut result = Ok(());
         loop {
             let change = tokio::select! {

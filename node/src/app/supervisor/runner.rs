@@ -72,6 +72,10 @@ impl<'a> Runner<'a> {
         Runner { number, launcher, troubles, current, findings, vitals, due, has_served: false, port, last_start }
     }
 
+    pub(super) fn number(&self) -> u16 {
+        self.number
+    }
+
     pub(super) fn launcher(&self) -> &'a Launcher<'a> {
         self.launcher
     }

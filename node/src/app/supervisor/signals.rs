@@ -1,5 +1,5 @@
 //! The signals that the supervisor receives. The node starts its shutdown at the first SIGINT or SIGTERM, and the second
-//! one kills the application.
+//! one kills the application. A SIGTERM that makes the instance linger precedes those two.
 
 use std::{
     io,
@@ -11,7 +11,10 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::group;
-use crate::runtime::{clock, echo::Echo};
+use crate::{
+    runtime::{clock, echo::Echo},
+    state::NodeState,
+};
 
 /// Passes on the signals with which operators make a server reload, reopen its logs or open its inspector.
 pub(super) async fn pass_on() -> io::Result<!> {
@@ -37,10 +40,10 @@ pub(super) struct Signals {
 
 impl Signals {
     /// Completes at the second signal.
-    pub(super) async fn until_repeated(&self) -> io::Result<()> {
+    pub(super) async fn until_repeated(&self, node: &NodeState) -> io::Result<()> {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let (mut echo, mut count) = (Echo::default(), 0);
-        while count < 2 {
+        while count < 2 + u8::from(node.application.lingering().before_stop().is_cancelled()) {
             tokio::select! {
                 _ = interrupt.recv() => self.interrupted.store(true, Relaxed),
                 _ = terminate.recv() => {}

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
 };
 
-use super::{execution::Execution, workers::until};
+use super::{execution::Execution, pool::pool, workers::until};
 
 /// With so many, a reload starts no further process.
 const COUNT_MAX: usize = 4;
@@ -30,17 +29,7 @@ pub(super) struct Stragglers<'a> {
 impl<'a> Stragglers<'a> {
     /// Also returns the future that runs them.
     pub(super) fn new() -> (Stragglers<'a>, impl Future<Output = !>) {
-        let (queue, mut added) = mpsc::unbounded_channel::<Straggler<'a>>();
-        let run = async move {
-            let mut running = FuturesUnordered::new();
-            loop {
-                tokio::select! {
-                    Some(straggler) = added.recv() => running.push(straggler.run()),
-                    Some(()) = running.next() => {}
-                    else => return std::future::pending().await,
-                }
-            }
-        };
+        let (queue, run) = pool(Straggler::run);
         (Stragglers { queue, stop: watch::Sender::new(()) }, run)
     }
 

@@ -94,8 +94,9 @@ impl Troubles {
         let mut all = self.0.lock();
         all.remove(&runner);
         all.extend(vitals.trouble(Instant::now()).map(|why| (runner, why)));
-        let is_served =
-            || node.workers.links().iter().any(|link| link.takes_clients() && !link.is_silent() && !link.is_foreign());
+        let is_served = || {
+            node.workers.links().iter().any(|link| link.takes_new_clients() && !link.is_silent() && !link.is_foreign())
+        };
         node.health.set_application(all.values().next().map(|why| ApplicationTrouble { why, is_served: is_served() }));
     }
 }

@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::members::{Drain, Kind, Member, Members};
+use super::members::{Drain, Kind, Linger, Member, Members};
 use crate::{
     links::vetting::Vetting,
     shard::context::Context,
@@ -19,6 +19,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that a worker without a responsive link has for a reply. It may merely have closed its server.
 const UNLINKED_REPLY: Duration = Duration::from_millis(500);
+/// The time that a responsive worker has to confirm that it lingers.
+const LINGER_REPLY: Duration = Duration::from_secs(30);
 
 /// Completes when `condition` holds.
 pub(super) async fn until(mut condition: impl FnMut() -> bool) {
@@ -118,10 +120,11 @@ impl<'a> Workers<'a> {
         runs_alone(self.node) && self.members.kind() != Kind::Shared
     }
 
-    /// The number of workers of other executions and machines that have clients, or can get some.
+    /// The number of workers of other executions and machines that have clients, or can get some. Those that a reload
+    /// has replaced do not count.
     pub(super) fn others(&self) -> usize {
         let members = self.members.all();
-        let is_other = |link: &&Arc<Link>| !members.contains_key(&link.hello().id);
+        let is_other = |link: &&Arc<Link>| !members.contains_key(&link.hello().id) && !link.is_replaced();
         self.node.workers.links().iter().filter(is_other).filter(|link| link.is_open() && link.is_serving()).count()
     }
 }
@@ -134,6 +137,25 @@ impl Workers<'_> {
             Vetting(self.node).review();
         }
         self.members.expect_closures(is_paused);
+    }
+
+    pub(super) fn linger(&self, linger: Linger) {
+        self.links().iter().for_each(|link| link.duty().set_last_resort(linger == Linger::Stopping));
+        self.members.linger(linger);
+    }
+
+    /// Leaves all new clients and pages to a successor. Returns false if the workers do not respond.
+    pub(super) async fn begin_lingering(&self) -> bool {
+        self.linger(Linger::Replaced);
+        let confirmed = async {
+            self.until_replied(|member| member.load.is_some()).await;
+            until(|| self.links().iter().all(|link| link.lingers() || link.is_silent())).await;
+        };
+        let lingers = timeout(LINGER_REPLY, confirmed).await.is_ok() && !self.is_hung();
+        if !lingers {
+            self.linger(Linger::No);
+        }
+        lingers
     }
 
     /// Moves this node's clients away, and returns the time that it takes. Unlike a drain, it ends with the pause.

@@ -38,7 +38,9 @@ impl Listeners {
     }
 
     fn available(&self) -> impl Iterator<Item = &Arc<Link>> {
-        self.links.iter().filter(|link| link.is_open() && !link.is_starting() && !link.is_silent())
+        self.links
+            .iter()
+            .filter(|link| link.is_open() && !link.is_starting() && !link.is_silent() && !link.is_replaced())
     }
 }
 

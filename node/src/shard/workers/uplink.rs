@@ -150,8 +150,9 @@ impl<'a, G: Host> Uplink<'a, G> {
         let Some(owned) = gateway.workers().connections.get(key) else { return };
         let route = peers.routes_by_namespace().then(|| RouteKey::of(namespace.as_bytes()));
         let is_elsewhere = route.is_some_and(|route| peers.is_elsewhere(route, &owned.link));
-        // The connection follows its own key if that has just moved.
+        // The connection follows its own key if that has just moved. A lingering worker takes its further namespaces.
         if is_elsewhere
+            && !owned.link.lingers()
             && owned.route.is_some()
             && owned.route != route
             && !route.is_some_and(|it| owned.claimed.contains(&it))

@@ -11,11 +11,13 @@ pub(crate) struct Duty {
     foreign: AtomicBool,
     stopping: AtomicBool,
     paused: AtomicBool,
+    lingering: AtomicBool,
+    last_resort: AtomicBool,
 }
 
 impl Duty {
-    pub(super) fn new(serving: bool) -> Duty {
-        Duty { serving: serving.into(), has_served: serving.into(), ..Duty::default() }
+    pub(super) fn new(serving: bool, lingering: bool) -> Duty {
+        Duty { serving: serving.into(), has_served: serving.into(), lingering: lingering.into(), ..Duty::default() }
     }
 
     /// Records that the application has its handlers.
@@ -47,6 +49,23 @@ impl Duty {
 
     pub(super) fn is_foreign(&self) -> bool {
         self.foreign.load(Relaxed)
+    }
+
+    pub(super) fn set_lingering(&self, lingering: bool) {
+        self.lingering.store(lingering, Relaxed);
+    }
+
+    pub(super) fn is_lingering(&self) -> bool {
+        self.lingering.load(Relaxed)
+    }
+
+    /// Sets whether the worker serves this node's visitors even while it lingers, because it has no successor here.
+    pub(crate) fn set_last_resort(&self, last_resort: bool) {
+        self.last_resort.store(last_resort, Relaxed);
+    }
+
+    pub(super) fn is_last_resort(&self) -> bool {
+        self.last_resort.load(Relaxed)
     }
 
     /// Keeps new connections away from the worker.

@@ -27,7 +27,10 @@ export interface ControlHandler {
   readonly isPlain: boolean;
   /** Whether `isolate` limits its broadcasts to its own clients. */
   readonly isolates: boolean;
+  readonly load: [clients: number, keys: number];
   isolate(isOn: boolean): void;
+  keepKeys(isOn: boolean): void;
+  linger(isOn: boolean): void;
   expectClosures(isOn: boolean): void;
   /** Resolves to true when the process is ready for its signal, or to false if it must be drained first. */
   settle(responsesMs: number, needsHandler: boolean): Promise<boolean>;
@@ -42,6 +45,7 @@ export class Control {
   readonly #identity: { token: string; worker: string; pid: number | undefined };
   /** The announcements that the supervisor has not accepted yet, oldest first. */
   readonly #waiting: (() => void)[] = [];
+  #stopLoadReports: (() => void) | undefined;
 
   constructor({ port, token }: Run["control"], worker: string, handler: ControlHandler) {
     this.#handler = handler;
@@ -56,6 +60,8 @@ export class Control {
         if (verb === "accepted") this.#waiting.shift()?.();
         if (verb === "refused") exitWith(words.join(" "));
         if (verb === "isolate") handler.isolate(first === 1);
+        if (verb === "keep") handler.keepKeys(first === 1);
+        if (verb === "linger") this.#linger(first === 1);
         if (verb === "leaving") handler.expectClosures(first === 1);
         if (verb === "settle") void handler.settle(first, second === 1).then((is) => reply(is ? "settled" : "declined"));
         if (verb === "drain") void handler.drain(first, second).finally(() => reply("drained"));
@@ -100,8 +106,21 @@ export class Control {
   /** Resolves when the node has adopted the settings. */
   announce(description: Description): Promise<void> {
     const { isPlain: plain, isolates } = this.#handler;
-    const announcement = { ...this.#identity, revision: REVISION, plain, isolates, ...description };
+    const announcement = { ...this.#identity, revision: REVISION, plain, isolates, lingers: true, ...description };
     this.#socket.ref().write(`${JSON.stringify(announcement)}\n`);
     return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
+  /** A lingering worker reports its load now, and whenever that changes. */
+  #linger(isOn: boolean): void {
+    let reported: string | undefined;
+    const report = () => {
+      const load = this.#handler.load.join(" ");
+      if (load !== reported) this.#socket.write(`lingering ${(reported = load)}\n`);
+    };
+    this.#handler.linger(isOn);
+    this.#stopLoadReports?.();
+    this.#stopLoadReports = isOn ? onTick(report) : undefined;
+    if (isOn) report();
   }
 }

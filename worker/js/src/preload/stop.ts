@@ -49,6 +49,18 @@ export class Stopper implements ControlHandler {
     this.#run.takeover?.worker.isolate(isOn && this.isolates);
   }
 
+  keepKeys(isOn: boolean): void {
+    this.#run.takeover?.worker.keepKeys(isOn);
+  }
+
+  linger(isOn: boolean): void {
+    this.#run.takeover?.worker.linger(isOn);
+  }
+
+  get load(): [clients: number, keys: number] {
+    return this.#run.takeover?.worker.load ?? [0, 0];
+  }
+
   expectClosures(isOn: boolean): void {
     this.#run.takeover?.worker.expectClosures(isOn);
   }

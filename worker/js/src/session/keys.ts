@@ -2,15 +2,19 @@
 //
 // Invariant: a key is held from its first claim until every connection that has claimed it has ended and the
 // application has finished its work for them. Only then may a node admit the key's clients to another worker.
+// A lingering worker holds it a little longer, unless a node requests it, so that a lone client can return.
 
 import type { Connection } from "../engine/connection.js";
 import { AFTER_END, type Ages, HANDLER_MS } from "../engine/work.js";
 import type { Link } from "../link/link.js";
+import { onTick } from "../link/ticks.js";
+import { performance } from "../timers.js";
 import type { KeyFrame } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 
 /** Middleware may load what the key stands for. */
 const HOLDING: Ages = { ...AFTER_END, middleware: HANDLER_MS };
+const KEEP_MS = 10_000;
 
 interface Hold {
   readonly key: string;
@@ -33,10 +37,24 @@ export class Keys {
   readonly #claims = new Map<Link, Map<number, Claim[]>>();
   /** `disconnect` handlers still read their numbers. */
   readonly #ended = new WeakMap<Connection, Claim[]>();
+  /** The holds without a claim, each with the time at which it ends, earliest first. */
+  readonly #unclaimed = new Map<Hold, number>();
+  #stopKeeping: (() => void) | undefined;
   #highest = 0;
 
   get holdsAny(): boolean {
     return this.#holds.size > 0;
+  }
+
+  get count(): number {
+    return this.#holds.size;
+  }
+
+  /** Sets whether a key stays held after its last connection. */
+  keep(isOn: boolean): void {
+    this.#stopKeeping?.();
+    this.#stopKeeping = isOn ? onTick(() => this.#expire(performance.now())) : undefined;
+    if (!isOn) this.#expire(Infinity);
   }
 
   /** The number under which this worker has got the key of a connection's socket. */
@@ -51,6 +69,7 @@ export class Keys {
     const claims = ofLink.get(conn) ?? [];
     if (!claims.some((claim) => claim.hold === hold && claim.namespace === namespace)) {
       hold.claims++;
+      this.#unclaimed.delete(hold);
       this.#holds.set(key, hold);
       this.#claims.set(link, ofLink.set(conn, claims.concat({ namespace, hold })));
     }
@@ -68,6 +87,7 @@ export class Keys {
       link.send(frames.vacated(frame.number, this.#highest));
     }
     if (hold?.number === undefined) return;
+    if (frame.kind === "vacate" && hold.claims === 0) return this.#end(hold);
     for (const each of hold.waiting) if (each.mayKeep) each.link.send(frames.kept(each.request));
     hold.waiting = hold.waiting.filter(({ mayKeep }) => !mayKeep);
   }
@@ -100,8 +120,22 @@ export class Keys {
   #drop(claims: Claim[]): void {
     for (const { hold } of claims) {
       if (--hold.claims > 0) continue;
-      this.#holds.delete(hold.key);
-      for (const { link, request } of hold.waiting) link.send(frames.vacated(request, this.#highest));
+      const isKept = this.#stopKeeping && hold.number !== undefined && hold.waiting.length === 0;
+      if (isKept) this.#unclaimed.set(hold, performance.now() + KEEP_MS);
+      else this.#end(hold);
     }
+  }
+
+  #expire(now: number): void {
+    for (const [hold, end] of this.#unclaimed) {
+      if (end > now) return;
+      this.#end(hold);
+    }
+  }
+
+  #end(hold: Hold): void {
+    this.#holds.delete(hold.key);
+    this.#unclaimed.delete(hold);
+    for (const { link, request } of hold.waiting) link.send(frames.vacated(request, this.#highest));
   }
 }

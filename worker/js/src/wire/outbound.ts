@@ -58,6 +58,7 @@ export interface Profile {
   replays: true | undefined;
   peer_token: string | undefined;
   serves_after_signal: true | undefined;
+  lingers: true | undefined;
 }
 
 /** The part of HELLO that describes the worker's other links. */

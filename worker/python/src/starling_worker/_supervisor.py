@@ -46,6 +46,7 @@ def attach(worker: Worker) -> None:
             "adapter": worker.adapter.describe(),
             "plain": worker.adapter.is_plain and _has_own_signal_handler(),
             "isolates": worker.adapter.isolates,
+            "lingers": True,
             "processes": records.processes,
             "revision": _REVISION,
         }
@@ -58,6 +59,7 @@ def attach(worker: Worker) -> None:
             forks.spawn(supervisor.serve, worker)
         supervisor.announce(announcement)
         supervisor.report_received(worker.adapter.received)
+        supervisor.report_load(worker.load() if worker.profiler.lingers else None)
         if worker.adapter.room_reads.has_occurred:
             supervisor.report_room_read()
 
@@ -87,6 +89,7 @@ class _Supervisor:
         self._received = 0
         self._report_at = 0.0
         self._has_reported_read = False
+        self._load: tuple[int, int] | None = None
         self._ended = threading.Event()
         try:
             self._stream = socket.create_connection(("127.0.0.1", int(port)), control.REPLY_SECONDS)
@@ -111,6 +114,12 @@ class _Supervisor:
             self._send(f"received {total - self._received}")
             self._received, self._report_at = total, time.monotonic() + _REPORT_SECONDS
 
+    def report_load(self, load: tuple[int, int] | None) -> None:
+        """`load` is None unless the worker lingers."""
+        if load and load != self._load:
+            self._send(f"lingering {load[0]} {load[1]}")
+        self._load = load
+
     def report_room_read(self) -> None:
         if not self._has_reported_read:
             self._has_reported_read = True
@@ -130,6 +139,10 @@ class _Supervisor:
                 match line.split():
                     case ["isolate", flag]:
                         worker.adapter.isolate(flag == "1")
+                    case ["keep", flag]:
+                        worker.keep_keys(flag == "1")
+                    case ["linger", flag]:
+                        worker.profiler.lingers = flag == "1"
                     case ["settle", *_]:
                         futures.wait(worker.flush(), _SETTLE_SECONDS)
                         self._send("settled")

@@ -308,6 +308,15 @@ class Worker:
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             return self._links.call_history(frame)
 
+    def keep_keys(self, is_on: bool) -> None:
+        """Sets whether a key of `workers.route_by` stays with this worker for a while after its last connection."""
+        with self.lock:
+            self._dispatcher.keys.keep(is_on)
+
+    def load(self) -> tuple[int, int]:
+        """The numbers of its connections and of its keys, on all nodes."""
+        return len(self.sockets.connections), self._dispatcher.keys.count
+
     def stop(self, window: float | None) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
         with self.lock:

@@ -87,6 +87,8 @@ impl Gateway {
             Some(_) if workers.is_enabled() && workers.link_of(key).is_none() => false,
             // It would return to the same process.
             Some(_) if workers.connections.has_route(key) => false,
+            // It would lose its state.
+            Some(_) if workers.link_of(key).is_some_and(|link| link.lingers()) => false,
             // The instance may have other processes, which keep up.
             Some(Motive::Backlog) => workers.link_of(key).is_some_and(|it| it.wait().duration(now) > ping_timeout / 2),
             Some(Motive::Wait | Motive::Overshoot | Motive::Uneven) => true,

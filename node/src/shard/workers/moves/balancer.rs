@@ -61,13 +61,17 @@ impl<'a, G: Host> Balancer<'a, G> {
         {
             return;
         }
+        if self.gateway.env().context.reloads.will_linger() {
+            return;
+        }
         let (links, balance, now) =
             (self.gateway.workers().peers.running(), &mut self.gateway.workers_mut().balance, self.now);
         let may_receive = |link: &Link| balance.may_try(link.id(), now);
         let Some(Surplus { from, to, connections }) = placement::surplus(&links, may_receive) else {
             // A worker that is not ready yet, or is silent, may need its share later.
-            let is_settled =
-                |it: &Link| it.can_resume() || !it.hello().resume || !(it.is_serving() || it.is_starting());
+            let is_settled = |it: &Link| {
+                it.can_resume() || !it.hello().resume || it.is_replaced() || !(it.is_serving() || it.is_starting())
+            };
             if links.iter().all(|link| is_settled(link)) {
                 balance.finish(now);
             }

@@ -67,8 +67,8 @@ class _Eviction(NamedTuple):
 
 class Dispatcher:
     def __init__(self, server: Any, links: Links, sockets: Sockets, guards: Guards) -> None:
-        self._keys = Keys()
-        self.endings = Endings(self._keys)
+        self.keys = Keys()
+        self.endings = Endings(self.keys)
         self.steps = Steps(server, sockets, self.endings, guards)
         self._server = server
         self._sockets = sockets
@@ -89,7 +89,7 @@ class Dispatcher:
         if isinstance(frame, Open):
             upgraded, is_trial = frame.request["transport"] == "websocket", bool(frame.request.get("trial"))
             opened = Connection(link, frame.conn, self.steps.random_id(), upgraded, is_trial)
-            opened.holds = self._keys.claimed_by(link, frame.conn)
+            opened.holds = self.keys.claimed_by(link, frame.conn)
             connections[frame.conn] = self._sockets.connections[opened.eio_sid] = opened
         connection = connections.get(frame.conn)
         if connection is None:
@@ -118,9 +118,9 @@ class Dispatcher:
         return []
 
     def receive_key(self, link: Link, frame: KeyFrame) -> None:
-        self._keys.receive(link, frame)
+        self.keys.receive(link, frame)
         if isinstance(frame, Claim) and (connection := self._open.get(link, {}).get(frame.conn)):
-            connection.holds = self._keys.claimed_by(link, frame.conn)
+            connection.holds = self.keys.claimed_by(link, frame.conn)
 
     def evict(self, link: Link, frame: Evict) -> None:
         """The client is back on another connection. Its old one ends with `CLOSED`, or else at a later tick."""
@@ -133,6 +133,7 @@ class Dispatcher:
 
     def tick(self) -> list[Job]:
         self.endings.tick()
+        self.keys.tick()
         jobs: list[Job] = []
         for connection, (first, *_) in list(self._evictions.items()):
             if connection.link.silent or time.monotonic() >= first.deadline:
@@ -151,7 +152,7 @@ class Dispatcher:
                 connection.snapshot = None
         jobs = [job for each in connections for job in self._enqueue(each, Closed(each.conn, _TRANSPORT_CLOSE))]
         self._open.pop(link, None)
-        self._release_unopened(link, self._keys.claimants(link))
+        self._release_unopened(link, self.keys.claimants(link))
         return jobs
 
     def _enqueue(self, connection: Connection, frame: Queued | Release) -> list[Job]:
@@ -184,7 +185,7 @@ class Dispatcher:
     def _release_unopened(self, link: Link, conns: list[int]) -> None:
         for conn in conns:
             if not self.endings.has(link, conn):
-                self._keys.release(link, conn)
+                self.keys.release(link, conn)
 
     def _confirm_evictions(self, connection: Connection) -> None:
         for eviction in self._evictions.pop(connection, ()):

@@ -48,6 +48,7 @@ class Profiler:
         self._is_set_up = False
         self._handles_signal = False
         self._is_closing = False
+        self.lingers = False
         self._sent: WeakKeyDictionary[Link, Json] = WeakKeyDictionary()
         self._notices = Notices()
 
@@ -59,6 +60,8 @@ class Profiler:
         profile: Json = {"handlers": handlers, "path": site.path, "clients": self._clients, "guarded": self._guarded}
         if self._has_status_handlers():
             profile["presence"] = True
+        if self.lingers:
+            profile["lingers"] = True
         if self._is_supervised and site.replays:
             profile["replays"] = True
         if self._is_supervised and site.has_peer:

@@ -1,14 +1,19 @@
 """The keys of `workers.route_by` that this worker holds.
 
 Invariant: a key is held from its first claim until every connection that has claimed it has been released here. A node
-grants a key to one worker only after all others have reported that they do not hold it.
+grants a key to one worker only after all others have reported that they do not hold it. A lingering worker holds
+it a little longer, unless a node requests it, so that a lone client can return.
 """
 
+import math
+import time
 from dataclasses import dataclass, field
 
 from .._wire import outgoing
 from .._wire.incoming import Claim, Grant, KeyFrame, Vacate
 from .link import Link
+
+_KEEP_SECONDS = 10
 
 
 @dataclass(eq=False, slots=True)
@@ -26,6 +31,23 @@ class Keys:
         self._holds: dict[str, Hold] = {}
         self._claims: dict[tuple[Link, int], list[tuple[str, Hold]]] = {}
         self._highest = 0
+        self._is_keeping = False
+        # The holds without a claim, each with the time at which it ends.
+        self._unclaimed: dict[Hold, float] = {}
+
+    @property
+    def count(self) -> int:
+        return len(self._holds)
+
+    def keep(self, is_on: bool) -> None:
+        """Sets whether a key stays held after its last connection."""
+        self._is_keeping = is_on
+        self.tick()
+
+    def tick(self) -> None:
+        now = time.monotonic() if self._is_keeping else math.inf
+        for hold in [hold for hold, end in self._unclaimed.items() if end <= now]:
+            self._end(hold)
 
     def receive(self, link: Link, frame: KeyFrame) -> None:
         hold = self._holds.get(frame.key)
@@ -33,6 +55,7 @@ class Keys:
             case Claim():
                 hold = self._holds[frame.key] = hold or Hold(frame.key)
                 hold.claims += 1
+                self._unclaimed.pop(hold, None)
                 self._claims.setdefault((link, frame.conn), []).append((frame.namespace, hold))
                 link.send(outgoing.claimed(frame.conn, frame.key, granted=hold.number is not None))
             case Vacate() if hold:
@@ -48,6 +71,8 @@ class Keys:
                 if vacate.may_keep:
                     waiting.send(outgoing.kept(vacate.request))
             hold.vacates = [(waiting, vacate) for waiting, vacate in hold.vacates if not vacate.may_keep]
+            if hold.vacates and hold.claims == 0:
+                self._end(hold)
 
     def claimed_by(self, link: Link, conn: int) -> tuple[tuple[str, Hold], ...]:
         """The connection's keys, each with its namespace."""
@@ -59,7 +84,15 @@ class Keys:
     def release(self, link: Link, conn: int) -> None:
         for _, hold in self._claims.pop((link, conn), ()):
             hold.claims -= 1
-            if hold.claims == 0:
-                del self._holds[hold.key]
-                for waiting, vacate in hold.vacates:
-                    waiting.send(outgoing.vacated(vacate.request, self._highest))
+            if hold.claims > 0:
+                continue
+            if self._is_keeping and hold.number is not None and not hold.vacates:
+                self._unclaimed[hold] = time.monotonic() + _KEEP_SECONDS
+            else:
+                self._end(hold)
+
+    def _end(self, hold: Hold) -> None:
+        del self._holds[hold.key]
+        self._unclaimed.pop(hold, None)
+        for waiting, vacate in hold.vacates:
+            waiting.send(outgoing.vacated(vacate.request, self._highest))

@@ -21,7 +21,7 @@ pub(crate) fn successor<'a>(links: &'a [Arc<Link>], from: Option<&Link>) -> Opti
 }
 
 pub(crate) fn successors(links: &[Arc<Link>]) -> Successors {
-    let mut open = links.iter().filter(|link| link.is_open() && link.is_serving()).peekable();
+    let mut open = links.iter().filter(|link| link.is_open() && link.is_serving() && !link.is_replaced()).peekable();
     if successor(links, None).is_some() {
         Successors::Ready
     } else if open.peek().is_some() && open.all(|link| !link.hello().resume) {

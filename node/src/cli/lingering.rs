@@ -1,0 +1,40 @@
+//! What `starling reload` does about lingering processes: it lists them, or stops them with `--finish`.
+
+use std::{thread::sleep, time::Duration};
+
+use serde_json::json;
+
+use super::{
+    Exit,
+    admin_client::{self, AdminArgs, AdminError},
+    print_line,
+};
+use crate::api::reload::LingeringWorkers;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+fn fetch(node: &AdminArgs) -> LingeringWorkers {
+    // A node of 0.7.0 has no such call, and an instance that has lingered after SIGTERM exits.
+    admin_client::get(node, "/api/lingering").unwrap_or_default()
+}
+
+pub(super) fn print(node: &AdminArgs) {
+    for (id, report) in fetch(node).workers.iter().filter(|(_, report)| report.left_s > 0) {
+        print_line(format_args!("the worker {id} is lingering with {report}"));
+    }
+}
+
+/// Completes when the processes have ended.
+pub(super) fn finish(node: &AdminArgs) -> Result<Exit, AdminError> {
+    let stopped: LingeringWorkers = admin_client::post(node, "/api/lingering/finish", &json!({}))?;
+    while fetch(node).workers.keys().any(|id| stopped.workers.contains_key(id)) {
+        sleep(POLL_INTERVAL);
+    }
+    let clients: u64 = stopped.workers.values().map(|report| report.load.clients).sum();
+    match stopped.workers.len() {
+        _ if node.json => print_line(json!(stopped)),
+        0 => print_line("no process is lingering"),
+        count => print_line(format_args!("stopped {count} lingering process(es) with {clients} client(s)")),
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,106 @@
+//! The processes that finish their clients after a reload or SIGTERM: their deadlines, and what they still have.
+//!
+//! Invariant: a deadline is never extended.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use crate::runtime::clock;
+
+/// What a lingering worker still has, on all nodes together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Load {
+    /// Its client connections.
+    pub(crate) clients: u64,
+    /// Its open keys of `workers.route_by`.
+    pub(crate) keys: u64,
+}
+
+/// A worker that keeps its clients and its open keys, and gets no others.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct LingeringReport {
+    #[serde(flatten)]
+    pub(crate) load: Load,
+    /// The seconds until it is stopped, even if it still has clients. Zero while it stops.
+    pub(crate) left_s: u64,
+}
+
+impl std::fmt::Display for LingeringReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Load { clients, keys }, left) = (self.load, humantime::format_duration(Duration::from_secs(self.left_s)));
+        write!(f, "{clients} client(s) and {keys} key(s), for at most {left}")
+    }
+}
+
+/// The time for which some workers linger together.
+pub(crate) struct Period {
+    deadline: Mutex<Instant>,
+    /// By worker id.
+    loads: Mutex<BTreeMap<String, Load>>,
+}
+
+impl Period {
+    pub(crate) fn left(&self) -> Duration {
+        self.deadline.lock().saturating_duration_since(clock::now())
+    }
+
+    /// Leaves at most `limit` from now.
+    pub(crate) fn shorten(&self, limit: Duration) {
+        let mut deadline = self.deadline.lock();
+        *deadline = (*deadline).min(clock::now() + limit);
+    }
+
+    pub(crate) fn set_loads(&self, loads: BTreeMap<String, Load>) {
+        *self.loads.lock() = loads;
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Lingering {
+    periods: Mutex<Vec<Weak<Period>>>,
+    before_stop: CancellationToken,
+}
+
+impl Lingering {
+    /// The period is reported for as long as the caller keeps it.
+    pub(crate) fn begin(&self, limit: Duration) -> Arc<Period> {
+        let period = Arc::new(Period { deadline: Mutex::new(clock::now() + limit), loads: Mutex::default() });
+        let mut all = self.periods.lock();
+        all.retain(|period| period.strong_count() > 0);
+        all.push(Arc::downgrade(&period));
+        period
+    }
+
+    /// Leaves every period at most `limit` from now.
+    pub(crate) fn shorten(&self, limit: Duration) {
+        self.periods().iter().for_each(|period| period.shorten(limit));
+    }
+
+    /// This node's lingering workers by id.
+    pub(crate) fn report(&self) -> BTreeMap<String, LingeringReport> {
+        let mut workers = BTreeMap::new();
+        for period in self.periods() {
+            let left_s = period.left().as_secs() + u64::from(period.left().subsec_nanos() > 0);
+            workers
+                .extend(period.loads.lock().iter().map(|(id, &load)| (id.clone(), LingeringReport { load, left_s })));
+        }
+        workers
+    }
+
+    /// Cancelled by a SIGTERM that makes the whole instance linger. Its shutdown begins only afterwards.
+    pub(crate) fn before_stop(&self) -> &CancellationToken {
+        &self.before_stop
+    }
+
+    fn periods(&self) -> Vec<Arc<Period>> {
+        self.periods.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
