@@ -8,6 +8,7 @@ import { mkdirSync } from "node:fs";
 import { join as path } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { chromium } from "playwright-core";
+import { connect, join, publish } from "../support/client.mjs";
 import { startDev } from "../support/dev.mjs";
 import { faint, tabTo, unnamed } from "../support/look.mjs";
 import { until } from "../support/wait.mjs";
@@ -139,6 +140,24 @@ test("two nodes talk, a newcomer on a third reads what was said, and all see one
   assert.deepEqual(complaints, []);
   const own = new Set([dev.demo, ...dev.urls]);
   assert.deepEqual(asked.filter((url) => !own.has(new URL(url).origin.replace("ws:", "http:"))), [], "asked elsewhere");
+});
+
+test("another tab shows what people wrote, once and in order, although the bots have filled the room's history", async () => {
+  const { page } = await visit();
+  await says(page, "Ann", "long ago");
+  await hears(page, "Ben", "long ago");
+  const { room } = await status();
+  const bot = await connect(dev.urls[0]);
+  await join(bot, room);
+  for (let batch = 0; batch < 20; batch += 1) await Promise.all(Array.from({ length: 50 }, () => publish(bot, room, "filler", [])));
+  bot.disconnect();
+  await says(page, "Ann", "just now");
+  await hears(page, "Ben", "just now");
+  const { page: other, complaints } = await visit();
+  await hears(other, "Ben", "just now");
+  assert.deepEqual((await lines(other, "Ben")).filter((text) => ["long ago", "just now"].includes(text)), ["long ago", "just now"]);
+  await nothingWrong(other);
+  assert.deepEqual(complaints, []);
 });
 
 test("a killed node's client goes on elsewhere: nothing lost, nothing twice, one order, the same epoch; the node comes back", async () => {

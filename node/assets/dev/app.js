@@ -33,7 +33,7 @@ function start() {
   if (view.nodes.length < 3) $("promise").textContent = "Two can only guess who is gone: it takes three to lose one unnoticed.";
   for (const index of [0, 1]) open(index);
   const seat = $("seat").content.firstElementChild.cloneNode(true);
-  seat.querySelector("p").textContent = `Cleo comes to ${place(2)} only now, and still gets what was said before.`;
+  seat.querySelector("p").textContent = `Cleo comes to ${place(2)} only now, and still gets what was said in the last ten minutes.`;
   $("panes").append(seat);
   $("late").addEventListener("click", late);
   bots.onerror = (error) => { say(`The bots failed: ${error.message}`); };

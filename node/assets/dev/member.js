@@ -6,11 +6,15 @@
 //   {epoch, offset} moves on.
 // - When its node is gone it connects to another one (a load balancer does that for real clients) and joins `since` its
 //   position: what was said meanwhile comes with the answer, then live goes on.
+// - The bots' messages soon displace people's from the room's history. A person's client therefore publishes a copy of each
+//   text to a second room, and reads that room first.
 
 import { io } from "./socket.io.esm.min.js";
 import { Tally } from "./tally.js";
 
 const EVENT = "say";
+const COPY_EVENT = "copy";
+const COPIES = { last: 200 };  // earlier texts that a newcomer reads
 const ANSWER_MS = 8_000;       // how long an answer may take
 const CONNECT_MS = 3_000;      // how long a connection may take
 const RETRY_MS = 150;          // before the next node is tried, more with each failure
@@ -30,6 +34,7 @@ export class Member {
   #sending = false;
   #answers = new Map();        // id -> position, until the echo
   #echoes = new Set();         // ids that came back before their answer
+  #copies = [];                // earlier texts, from the second room
   #said = 0;
   #failures = 0;
   #moving;                      // {from, leftAt, epoch} while it moves, until it can speak again
@@ -38,7 +43,8 @@ export class Member {
   /**
    * `nodes()` lists {name, url, process}; `node` is the name of the first one to use. `hears` has the functions
    * `state(text)`, `message(message, how)`, `note(text, warning)`, `joined({first, fresh})` with the number of messages that
-   * history brought, and `back({from, to, leftAt, backAt, fresh, epochKept})` once it speaks and is heard after a move.
+   * history brought, for a person `earlier(message)` with a text that only the second room still has,
+   * and `back({from, to, leftAt, backAt, fresh, epochKept})` once it speaks and is heard after a move.
    */
   constructor({ name, room, node, nodes, history, options = {}, hears }) {
     Object.assign(this, { name, room, node, nodes, history, options, hears });
@@ -51,12 +57,13 @@ export class Member {
     if (this.#queue.length >= QUEUE_MAX) return false;
     this.#said += 1;
     this.#queue.push({ id: `${this.id}-${this.#said}`, from: this.id, n: this.#said, name: this.name, text });
+    if (text) this.#queue.push({ copyOf: this.#queue.at(-1) });
     this.#flush();
     return true;
   }
 
   get waiting() {
-    return this.#queue.length;
+    return this.#queue.filter((entry) => !entry.copyOf).length;
   }
 
   /** Leaves its node for this one, as if it had been gone. */
@@ -83,7 +90,7 @@ export class Member {
     this.#socket = socket;
     this.hears.state("connecting");
     const mine = (work) => (argument) => { if (socket === this.#socket) work(argument); };
-    socket.on("connect", mine(() => this.#join()));
+    socket.on("connect", mine(() => (this.hears.earlier ? this.#joinCopies() : this.#join())));
     socket.on("connect_error", mine(() => this.#moveOn()));
     socket.on("disconnect", mine(() => this.#moveOn()));
     socket.on(EVENT, mine((message) => this.#receive(message)));
@@ -114,15 +121,26 @@ export class Member {
     this.#connect();
   }
 
+  #joinCopies() {
+    this.#requestJoin({ room: `${this.room}-texts`, history: this.position ? undefined : COPIES }, ({ history = [] }) => {
+      this.#copies = history.map((item) => item.args?.[0]).filter(isMessage);
+      this.#join();
+    }, () => this.#joinCopies());
+  }
+
   #join() {
-    const socket = this.#socket;
     const history = this.position ? { since: this.position.offset, epoch: this.position.epoch } : this.history;
+    this.#requestJoin({ room: this.room, history }, (answer) => this.#welcome(answer), () => this.#join());
+  }
+
+  #requestJoin(request, joined, retry) {
+    const socket = this.#socket;
     this.hears.state("joining");
-    socket.timeout(ANSWER_MS).emit("room:join", { room: this.room, history }, (error, answer) => {
+    socket.timeout(ANSWER_MS).emit("room:join", request, (error, answer) => {
       if (socket !== this.#socket) return;
-      if (!error && answer?.ok) return this.#welcome(answer);
+      if (!error && answer?.ok) return joined(answer);
       this.hears.state(`not joined: ${error ? "no answer" : answer?.code}`);
-      this.#later(answer?.retry_ms ?? RETRY_MS, () => { if (socket === this.#socket && socket.connected) this.#join(); });
+      this.#later(answer?.retry_ms ?? RETRY_MS, () => { if (socket === this.#socket && socket.connected) retry(); });
     });
   }
 
@@ -131,7 +149,10 @@ export class Member {
     const first = this.position === undefined;
     if (answer.recovered === false) this.hears.note("not everything that was missed is still there", true);
     const items = (answer.history ?? []).filter((item) => item.event === EVENT && isMessage(item.args?.[0]));
-    let fresh = 0;
+    const ids = new Set(items.map((item) => item.args[0].id));
+    const earlier = this.#copies.splice(0).filter(({ id }) => !ids.has(id));
+    for (const message of earlier) this.hears.earlier(message);
+    let fresh = earlier.length;
     this.tally.asked();
     for (const item of items) {
       const [message] = item.args;
@@ -149,7 +170,7 @@ export class Member {
     this.hears.joined({ first, fresh });
     if (this.#moving) this.#moving.fresh += fresh;
     // Being back means that we are heard: say something at once.
-    if (this.#queue.length === 0) this.say();
+    if (this.waiting === 0) this.say();
     else this.#flush();
   }
 
@@ -163,17 +184,21 @@ export class Member {
   /** Publishes the first message that waits, if none is under way. */
   #flush() {
     if (!this.joined || this.#sending || this.#queue.length === 0) return;
-    const [socket, message] = [this.#socket, this.#queue[0]];
+    const [socket, { copyOf }] = [this.#socket, this.#queue[0]];
+    const message = copyOf ?? this.#queue[0];
     this.#sending = true;
     message.at ??= now();
-    const request = { room: this.room, event: EVENT, args: [message], echo: true, id: message.id };
+    const target = copyOf ? { room: `${this.room}-texts`, event: COPY_EVENT } : { room: this.room, event: EVENT, echo: true };
+    const request = { ...target, args: [message], id: message.id };
     socket.timeout(ANSWER_MS).emit("room:publish", request, (error, answer) => {
       if (socket !== this.#socket) return;
       this.#sending = false;
       if (!error && answer?.ok) {
         this.#queue.shift();
-        this.#settle(message, { epoch: answer.epoch, offset: answer.offset });
-        this.#heard(answer.epoch);
+        if (!copyOf) {
+          this.#settle(message, { epoch: answer.epoch, offset: answer.offset });
+          this.#heard(answer.epoch);
+        }
         this.#flush();
       } else {
         // Not known whether it arrived, or not yet possible: the same id makes trying again harmless.

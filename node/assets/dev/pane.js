@@ -34,6 +34,7 @@ export class Pane {
         state: (text) => this.#state(text),
         note: (text, warning) => this.#note(text, warning),
         message: (message, how) => this.#hear(message, how),
+        earlier: (message) => { if (message.text) this.#line(message, "history"); },
         joined: (how) => { this.#joined(how); joined(how); },
         back: (move) => { this.#back(move); back({ ...move, name }); },
       },
