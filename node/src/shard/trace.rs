@@ -43,7 +43,7 @@ impl<'a> Tracer<'a> {
     }
 
     /// Of the JSON of a CONNECT_ERROR, only the message is recorded.
-    pub(crate) fn refused(&self, key: ConnKey, namespace: &str, by: Actor, error: &str) {
+    pub(crate) fn refused(&mut self, key: ConnKey, namespace: &str, by: Actor, error: &str) {
         let Some(connection) = self.clients.get(key) else { return };
         let error: Value = serde_json::from_str(error).unwrap_or_default();
         let message = error["message"].as_str().or(error.as_str()).unwrap_or_default();
@@ -53,6 +53,8 @@ impl<'a> Tracer<'a> {
             Subject { namespace: Some(namespace), ..connection.subject(None) },
             &cause,
         ));
+        let close = Cause::new(by, "connect_error", "the connection ended after its connect_error");
+        self.clients.traced_mut().set_dismissal(key, Some(close));
     }
 
     /// Records a join or a leave. The room of the socket's own id is left out of the record.
@@ -105,7 +107,15 @@ impl<'a> Tracer<'a> {
     }
 
     /// Must be called while the socket exists.
-    pub(crate) fn socket_ended(&self, socket: &SocketRef, why: DisconnectReason, worker: Option<&Link>, now: Instant) {
+    pub(crate) fn socket_ended(
+        &mut self,
+        socket: &SocketRef,
+        why: DisconnectReason,
+        worker: Option<&Link>,
+        now: Instant,
+    ) {
+        // An earlier dismissal is not the reason for the end of this socket, nor for that of its connection.
+        self.clients.traced_mut().set_dismissal(socket.key, None);
         let subject = self.subject(socket);
         let cause = match why {
             _ if subject.socket.is_none() => return,
@@ -119,6 +129,9 @@ impl<'a> Tracer<'a> {
             }
         };
         self.add(Note::caused(Kind::Disconnect, subject, &cause));
+        if why == DisconnectReason::Dismissed {
+            self.clients.traced_mut().set_dismissal(socket.key, Some(cause));
+        }
     }
 
     /// Counts the end of a connection, and records it if the connection has never had a socket.
@@ -136,6 +149,8 @@ impl<'a> Tracer<'a> {
         let (connection, traced) = (self.clients.get(key)?, self.clients.traced());
         let known =
             traced.cause(key).or_else(|| traced.failed_connect(key).filter(|_| reason == CloseReason::ConnectTimeout));
+        // A client closes or abandons a connection on which the server has left it no socket.
+        let known = known.or_else(|| traced.dismissal(key).filter(|_| causes::is_from_client_side(reason)));
         Some(known.cloned().unwrap_or_else(|| causes::of_close(self.env, connection, reason, worker, now)))
     }
 

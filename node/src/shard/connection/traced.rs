@@ -31,6 +31,8 @@ pub(crate) struct Traced {
     causes: OwnMap<ConnKey, Cause>,
     /// Why connections are going to reach their connect timeout.
     failed_connects: OwnMap<ConnKey, Cause>,
+    /// For connections whose latest socket the server has disconnected or refused: why their clients will close them.
+    dismissals: OwnMap<ConnKey, Cause>,
     requests: OwnMap<ConnKey, Vec<Requested>>,
     probes: OwnMap<ConnKey, Rc<Probe>>,
     /// The node's viewers at `version`, each with whether it has received the notice about [`PROBES_MAX`].
@@ -54,6 +56,17 @@ impl Traced {
 
     pub(crate) fn failed_connect(&self, key: ConnKey) -> Option<&Cause> {
         self.failed_connects.get(&key)
+    }
+
+    pub(crate) fn set_dismissal(&mut self, key: ConnKey, cause: Option<Cause>) {
+        match cause {
+            Some(cause) => self.dismissals.insert(key, cause),
+            None => self.dismissals.remove(&key),
+        };
+    }
+
+    pub(crate) fn dismissal(&self, key: ConnKey) -> Option<&Cause> {
+        self.dismissals.get(&key)
     }
 
     /// Adds a connection to the viewers of a room that it is in.
@@ -98,6 +111,7 @@ impl Traced {
     pub(super) fn remove(&mut self, key: ConnKey) {
         self.causes.remove(&key);
         self.failed_connects.remove(&key);
+        self.dismissals.remove(&key);
         self.requests.remove(&key);
         self.probes.remove(&key);
     }

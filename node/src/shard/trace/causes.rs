@@ -52,6 +52,12 @@ pub(super) fn of_close(
     }
 }
 
+/// Whether the client or its network has ended the connection, and not the server.
+pub(super) fn is_from_client_side(reason: CloseReason) -> bool {
+    use CloseReason::{ClientClose, PingTimeout, TransportClose, TransportError};
+    matches!(reason, TransportClose | ClientClose | TransportError | PingTimeout)
+}
+
 pub(crate) fn by_node(reason: CloseReason) -> Cause {
     let class = match reason {
         CloseReason::Draining | CloseReason::Rebalanced => CauseClass::Move,
