@@ -8,8 +8,8 @@
 
 mod cause;
 mod entry;
+mod period;
 mod record;
-mod since;
 mod viewers;
 
 use parking_lot::Mutex;
@@ -18,8 +18,8 @@ use self::record::Record;
 pub(crate) use self::{
     cause::{Actor, Cause},
     entry::{ConnectionId, Entry, Filter, Kind, Note, Subject, cut},
+    period::{Moment, Period},
     record::{Excerpt, Search},
-    since::Since,
     viewers::{Subscription, Viewer, Viewers},
 };
 use crate::runtime::clock;

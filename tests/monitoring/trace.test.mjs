@@ -55,7 +55,7 @@ test("a live trace shows the events of every transport and parser, with payloads
 test("the keys apply, and a wrong parameter is named", async () => {
   assert.equal((await node.ask("/api/trace", undefined, "")).status, 401);
   assert.equal((await node.ask("/api/trace/follow?payloads=true")).status, 403);
-  for (const query of ["since=soon", "limit=0", "kind=closed", "address=nowhere", "connection=xyz"]) {
+  for (const query of ["since=soon", "until=later", "around=25:00", "since=1m&until=2m", "limit=0", "kind=closed", "address=nowhere", "connection=xyz"]) {
     const response = await node.ask(`/api/trace?${query}`);
     assert.equal(response.status, 400);
     assert.match((await response.json()).message, new RegExp(query.split("=")[0]));

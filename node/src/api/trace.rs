@@ -16,7 +16,7 @@ use crate::{
     runtime::{clock, random},
     shard::handler::Node,
     state::NodeState,
-    trace::{ConnectionId, Entry, Excerpt, Filter, Kind, Note, Search, Since, Subscription},
+    trace::{ConnectionId, Entry, Excerpt, Filter, Kind, Moment, Note, Period, Search, Subscription},
 };
 
 const LIMIT_DEFAULT: usize = 200;
@@ -43,7 +43,11 @@ pub(super) struct TraceQuery {
     kind: Option<Kind>,
     /// How far back to look, such as `10m`, `09:30` (UTC) or a timestamp. Default: as far as the record reaches.
     since: Option<String>,
-    /// The most entries, up to 5,000. The newest are returned. Default: 200.
+    /// Only entries up to this time, in the same forms. Default: now.
+    until: Option<String>,
+    /// Only entries within five minutes of this time. `since` and `until` replace those bounds.
+    around: Option<String>,
+    /// The most entries, up to 5,000. The newest are returned, or those nearest to `around`. Default: 200.
     limit: Option<usize>,
 }
 
@@ -69,7 +73,7 @@ pub(super) struct FollowQuery {
 pub(crate) struct TraceReport {
     /// Oldest first.
     pub(crate) entries: Vec<Entry>,
-    /// Whether older entries match too, beyond the limit.
+    /// Whether more entries match, beyond the limit.
     pub(crate) truncated: bool,
     /// Every node that replied has all its entries after this time, in Unix milliseconds.
     pub(crate) complete_since: u64,
@@ -81,19 +85,22 @@ pub(crate) struct TraceReport {
 
 /// `GET /api/trace`
 pub(super) async fn trace(caller: Caller, query: TraceQuery) -> Result<TraceReport, ApiError> {
-    let TraceQuery { user, socket, address, room, connection, search, kind, since, limit } = query;
+    let TraceQuery { user, socket, address, room, connection, search, kind, since, until, around, limit } = query;
     let limit = Some(limit.unwrap_or(LIMIT_DEFAULT)).filter(|limit| (1..=LIMIT_MAX).contains(limit));
     let limit = limit.ok_or_else(|| ApiError::bad_request(format!("limit must lie between 1 and {LIMIT_MAX}")))?;
     if kind == Some(Kind::Notice) {
         return Err(ApiError::bad_request("kind: the record has no entries of that kind"));
     }
-    let since = since.as_deref().map(str::parse::<Since>).transpose();
-    let since = since.map_err(|error| ApiError::bad_request(format!("since: {error}")))?;
-    let since = since.map_or(0, |since| since.unix_ms(clock::wall_ms()));
+    let moment = |name: &str, text: Option<String>| {
+        let moment = text.as_deref().map(str::parse::<Moment>).transpose();
+        moment.map_err(|error| ApiError::bad_request(format!("{name}: {error}")))
+    };
+    let moments = [moment("since", since)?, moment("until", until)?, moment("around", around)?];
+    let period = Period::new(moments, clock::wall_ms()).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let as_address = search.as_ref().and_then(|text| text.parse().ok());
     let name = search.filter(|_| as_address.is_none());
     let filter = Filter { user, socket, connection, name, room, address: address.or(as_address) };
-    let (node, mut search) = (&caller.state.context, Search { filter, since, limit, kind, ..Search::default() });
+    let (node, mut search) = (&caller.state.context, Search { filter, period, limit, kind, ..Search::default() });
     let may_be_room = search.filter.room.is_some() || search.filter.name.is_some();
     if search.filter.is_empty() || (kind.is_some() && !may_be_room) {
         return Ok(collect(node, &search).await);
@@ -102,7 +109,7 @@ pub(super) async fn trace(caller: Caller, query: TraceQuery) -> Result<TraceRepo
     let mut selection = Search { kind: None, ..search.clone() };
     if search.filter.room.is_some() {
         // A member may have joined long before the period.
-        (selection.since, selection.limit) = (0, LIMIT_MAX);
+        (selection.period, selection.limit) = (period.without_start(), LIMIT_MAX);
     }
     let selected = collect(node, &selection).await;
     if selected.entries.is_empty() {
@@ -126,10 +133,12 @@ async fn collect(node: &NodeState, search: &Search) -> TraceReport {
         report.complete_since = report.complete_since.max(complete_since);
         report.closes_since = report.closes_since.max(closes_since);
     }
+    // A node of 0.7.0 ignores the end of the period.
+    report.entries.retain(|entry| search.period.contains(entry.time));
     report.entries.sort_by_key(|entry| entry.time);
-    let excess = report.entries.len().saturating_sub(search.limit);
-    report.entries.drain(..excess);
-    TraceReport { truncated: report.truncated || excess > 0, ..report }
+    let time_us = |entry: &Entry| entry.time.saturating_mul(1_000);
+    report.truncated |= search.period.keep_preferred(&mut report.entries, search.limit, time_us);
+    report
 }
 
 /// `GET /api/trace/follow`

@@ -18,10 +18,11 @@ use super::{
 use crate::{
     api::trace::TraceReport,
     logging::terminal::{printable, printable_json},
-    trace::{Entry, Since},
+    runtime::clock,
+    trace::{Entry, Moment, Period},
 };
 
-const NO_MATCH: &str = "nothing matches; --user needs `identify` or a token, and --room finds a room such as user:42";
+const USER_HINT: &str = "; --user needs `identify` or a token, and --room finds a room such as user:42";
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {
@@ -40,8 +41,14 @@ pub(super) struct TraceArgs {
     /// How far back to look: an age such as 10m, a time in UTC such as 09:30, or a timestamp of the trace [default: as
     /// far as the record reaches; with --follow, not at all].
     #[arg(long, value_name = "TIME")]
-    since: Option<Since>,
-    /// The most past entries. The newest are printed.
+    since: Option<Moment>,
+    /// Only entries up to this time, in the same forms.
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    until: Option<Moment>,
+    /// Only entries within five minutes of this time. --since and --until replace those bounds.
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    around: Option<Moment>,
+    /// The most past entries. The newest are printed, or those nearest to --around.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5000))]
     limit: u16,
     /// Keep printing, with the events, acks, joins and leaves of the selected connections.
@@ -55,19 +62,21 @@ pub(super) struct TraceArgs {
 }
 
 pub(super) fn run(arguments: &TraceArgs) -> Result<Exit, AdminError> {
-    let TraceArgs { user, socket, address, room, since, limit, follow, payloads, node } = arguments;
+    let TraceArgs { user, socket, address, room, since, until, around, limit, follow, payloads, node } = arguments;
     let filter =
         query(&[("user", user), ("socket", socket), ("room", room), ("address", &address.map(|it| it.to_string()))]);
     // The live trace starts first, so that nothing falls between the two.
     let live = follow.then(|| admin_client::lines(node, &format!("/api/trace/follow?payloads={payloads}&{filter}")));
     let (live, mut exit) = (live.transpose()?, Exit::Ok);
     if !follow || since.is_some() {
-        if let Some(time @ Since::Time(_)) = since.filter(|_| !node.json) {
-            // The operator may have meant a local time.
-            let _ = print(&format!("-- since {time} (UTC)"));
+        let moments = [*since, *until, *around];
+        if let Some(heading) = heading(moments).filter(|_| !node.json) {
+            let _ = print(&heading);
         }
-        let since = query(&[("since", &since.map(|since| since.to_string()))]);
-        exit = print_past(node, &admin_client::get(node, &format!("/api/trace?limit={limit}&{since}&{filter}"))?);
+        let [since, until, around] = moments.map(|moment| moment.map(Moment::to_parameter));
+        let period = query(&[("since", &since), ("until", &until), ("around", &around)]);
+        let report = admin_client::get(node, &format!("/api/trace?limit={limit}&{period}&{filter}"))?;
+        exit = print_past(node, &report, if user.is_some() { USER_HINT } else { "" });
     }
     let Some(live) = live else { return Ok(exit) };
     for line in live.map_while(Result::ok) {
@@ -80,6 +89,15 @@ pub(super) fn run(arguments: &TraceArgs) -> Result<Exit, AdminError> {
     Ok(Exit::Unreachable)
 }
 
+/// States a period that was given as a time, because the operator may have meant a local one.
+fn heading(moments: [Option<Moment>; 3]) -> Option<String> {
+    moments.iter().flatten().find(|moment| !matches!(moment, Moment::Age(_)))?;
+    let period = Period::new(moments, clock::wall_ms()).ok()?;
+    let since = (period.since() > 0).then(|| format!(" since {}", time(period.since())));
+    let until = period.until().map(|until| format!(" until {}", time(until)));
+    Some(format!("--{}{} (UTC)", since.unwrap_or_default(), until.unwrap_or_default()))
+}
+
 fn query(pairs: &[(&str, &Option<String>)]) -> String {
     serde_urlencoded::to_string(pairs).unwrap_or_default()
 }
@@ -88,22 +106,24 @@ fn print(line: &str) -> io::Result<()> {
     writeln!(io::stdout().lock(), "{line}")
 }
 
-fn print_past(node: &AdminArgs, report: &TraceReport) -> Exit {
+/// `hint` is printed if nothing matches.
+fn print_past(node: &AdminArgs, report: &TraceReport, hint: &str) -> Exit {
     // A closed output, as with `head`, is no error.
     let _ = if node.json {
         print(&printable_json(json!(report)))
     } else {
-        report.entries.iter().map(format_entry).chain(remarks(report)).try_for_each(|line| print(&line))
+        report.entries.iter().map(format_entry).chain(remarks(report, hint)).try_for_each(|line| print(&line))
     };
     if report.missing_nodes.is_empty() { Exit::Ok } else { Exit::Unhealthy }
 }
 
-fn remarks(report: &TraceReport) -> impl Iterator<Item = String> {
+fn remarks(report: &TraceReport, hint: &str) -> impl Iterator<Item = String> {
     let TraceReport { entries, truncated, complete_since, closes_since, missing_nodes } = report;
     let closes = (closes_since < complete_since).then(|| format!(", and for closes to {}", time(*closes_since)));
     let remarks = [
-        entries.is_empty().then(|| NO_MATCH.to_owned()),
-        truncated.then(|| "older entries match too: raise --limit, or select fewer connections".to_owned()),
+        entries.is_empty().then(|| format!("nothing matches{hint}")),
+        truncated
+            .then(|| "more entries match: raise --limit, or select fewer connections or a shorter period".to_owned()),
         Some(format!("the record reaches back to {}{}", time(*complete_since), closes.unwrap_or_default())),
         (!missing_nodes.is_empty()).then(|| format!("missing nodes: {}", missing_nodes.join(", "))),
     ];

@@ -9,7 +9,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::entry::{ConnectionId, Entry, Filter, Kind, Note};
+use super::{
+    entry::{ConnectionId, Entry, Filter, Kind, Note},
+    period::Period,
+};
 
 const CHUNK_BYTES: usize = 32 * 1024;
 /// A shortened note is smaller than this.
@@ -77,15 +80,15 @@ pub(crate) struct Search {
     pub(crate) connections: BTreeSet<ConnectionId>,
     pub(crate) stalls_since: Option<u64>,
     pub(crate) kind: Option<Kind>,
-    /// In Unix milliseconds.
-    pub(crate) since: u64,
+    #[serde(flatten)]
+    pub(crate) period: Period,
     pub(crate) limit: usize,
 }
 
 impl Search {
     fn matches(&self, time: u64, note: &Note<'_>) -> bool {
         let filter = &self.filter;
-        if time < self.since || self.kind.is_some_and(|kind| kind != note.kind) {
+        if !self.period.contains(time) || self.kind.is_some_and(|kind| kind != note.kind) {
             return false;
         }
         if matches!(note.kind, Kind::Join | Kind::Leave) {
@@ -97,7 +100,7 @@ impl Search {
     }
 }
 
-/// The newest entries that match a search, oldest first.
+/// The entries that match a search, up to its limit, oldest first.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Excerpt {
     pub(crate) entries: Vec<Entry>,
@@ -146,12 +149,12 @@ impl Record {
             None if search.filter.is_empty() => &self.rings[..Class::Memberships as usize],
             None => &self.rings[..Class::Unhandled as usize],
         };
-        let mut found: Vec<_> = rings.iter().flat_map(|ring| ring.newest(search)).collect();
+        let mut found: Vec<_> = rings.iter().flat_map(|ring| ring.find(search)).collect();
         found.sort_unstable_by_key(|(time_us, _)| *time_us);
-        let excess = found.len().saturating_sub(search.limit);
+        let truncated = search.period.keep_preferred(&mut found, search.limit, |(time_us, _)| *time_us);
         Excerpt {
-            entries: found[excess..].iter().map(|(time_us, note)| note.to_entry(*time_us)).collect(),
-            truncated: excess > 0,
+            entries: found.iter().map(|(time_us, note)| note.to_entry(*time_us)).collect(),
+            truncated,
             complete_since: rings.iter().map(|ring| ring.complete_since_us / 1_000).max().unwrap_or_default(),
             closes_since: self.rings[Class::Endings as usize].complete_since_us / 1_000,
         }
@@ -176,14 +179,18 @@ impl Ring {
         *last_us = time_us;
     }
 
-    /// The newest matches in any order. They are more than the limit if that many exist.
-    fn newest(&self, search: &Search) -> Vec<(u64, Note<'_>)> {
-        let mut found = Vec::new();
+    /// The preferred matches, oldest first. They are more than the limit if that many exist.
+    fn find(&self, search: &Search) -> Vec<(u64, Note<'_>)> {
+        let (period, mut found) = (search.period, Vec::new());
+        let focus_us = period.focus_us();
         for (last_us, chunk) in self.chunks.iter().rev() {
-            if found.len() > search.limit || last_us / 1_000 < search.since {
+            let is_nearer =
+                |(time_us, _): &(u64, Note<'_>)| time_us.abs_diff(focus_us) <= focus_us.saturating_sub(*last_us);
+            if last_us / 1_000 < period.since() || (found.len() > search.limit && found.iter().all(is_nearer)) {
                 break;
             }
-            found.extend(decode(chunk).filter(|(time_us, note)| search.matches(time_us / 1_000, note)));
+            found.splice(..0, decode(chunk).filter(|(time_us, note)| search.matches(time_us / 1_000, note)));
+            period.keep_preferred(&mut found, search.limit.saturating_add(1), |(time_us, _)| *time_us);
         }
         found
     }
@@ -200,7 +207,7 @@ fn decode(mut chunk: &[u8]) -> impl Iterator<Item = (u64, Note<'_>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trace::{Actor, Cause, Subject};
+    use crate::trace::{Actor, Cause, Moment, Subject};
 
     fn stranger() -> Subject<'static> {
         Subject { address: Some([192, 0, 2, 1].into()), ..Subject::default() }
@@ -236,6 +243,22 @@ mod tests {
         let found = record.search(&Search { limit: 3, ..Search::default() });
         assert_eq!(Vec::from_iter(found.entries.iter().map(|entry| &entry.text)), ["4997", "4998", "4999"]);
         assert!(found.truncated);
-        assert!(record.search(&Search { since: 6, limit: 3, ..Search::default() }).entries.is_empty());
+    }
+
+    #[test]
+    fn a_search_by_time_returns_the_newest_or_the_nearest_notes_of_its_period() {
+        let mut record = Record::new(0);
+        for (time, subject) in (1..20_000).zip([ann(), stranger()].into_iter().cycle()) {
+            record.append(time * 1_000, &Note::new(Kind::Connect, subject, "text"));
+        }
+        let find = |times: [Option<u64>; 3]| {
+            let period = Period::new(times.map(|time| time.map(Moment::Time)), 0).unwrap();
+            let found = record.search(&Search { period, limit: 3, ..Search::default() });
+            (Vec::from_iter(found.entries.iter().map(|entry| entry.time)), found.truncated)
+        };
+        assert_eq!(find([Some(20_000), None, None]), (vec![], false));
+        assert_eq!(find([None, Some(5_000), None]), (vec![4_998, 4_999, 5_000], true));
+        assert_eq!(find([Some(70), Some(71), None]), (vec![70, 71], false));
+        assert_eq!(find([None, None, Some(9_000)]), (vec![8_999, 9_000, 9_001], true));
     }
 }
