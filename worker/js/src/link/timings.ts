@@ -1,11 +1,13 @@
 // What a link reports to its node for the metrics: the names that have listeners, how long the listeners for that
-// node's clients have run, how long the event loop has been blocked, and which events have failed or had no listener.
+// node's clients have run, how long the event loop has been busy or blocked, and which events have failed or had no
+// listener.
 //
 // Invariant: only the application adds timed names, by adding listeners. All other events count under the empty name.
 
 import { performance } from "../timers.js";
 import { frames } from "../wire/outbound.js";
 import { BlockedTime } from "./blocked.js";
+import { BusyTime } from "./busy.js";
 import { watchExceptions } from "./exceptions.js";
 
 const NAMES_MAX = 256;
@@ -57,6 +59,7 @@ export class Timings {
   readonly #byName = new Map<unknown, Durations>([["", this.other]]);
   readonly #send: (frame: Buffer) => void;
   readonly #blocked = (blockedTime ??= new BlockedTime());
+  readonly #busy = new BusyTime();
   #onceNames = 0;
   #incompleteQueries = 0;
   #reportedBlockedMs = this.#blocked.ms;
@@ -87,7 +90,8 @@ export class Timings {
     const handlers = [...this.#byName].map(([name, times]) => [String(name), times.take()]).filter(([, it]) => it);
     const blocked = Math.min(this.#blocked.ms - this.#reportedBlockedMs, 2 ** 31);
     this.#reportedBlockedMs = this.#blocked.ms;
-    if (handlers.length > 0 || blocked > 0) this.#send(frames.timings({ handlers, blocked_ms: blocked }));
+    const busy = this.#busy.take();
+    if (handlers.length > 0 || blocked > 0 || busy) this.#send(frames.timings({ handlers, blocked_ms: blocked, ...busy }));
     if (this.#unhandled.size > 0) this.#send(frames.timings({ unhandled: [...this.#unhandled] }));
     this.#unhandled.clear();
     if (this.#incompleteQueries > 0) this.#send(frames.timings({ incomplete_queries: this.#incompleteQueries }));

@@ -13,11 +13,14 @@ from .._link.requests import new_future
 # The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
 _PROBE_SECONDS = 0.05
 _LATE_SECONDS = 0.01
+# A pause that ends this late has found the process busy. Timers are less late, and a thread holds the lock for 5 ms.
+_BUSY_SECONDS = 0.004
 
 
 class BlockedTime:
     def __init__(self) -> None:
         self._seconds = 0.0
+        self._delayed_seconds = 0.0
         self._cpu_seconds = 0.0
         self._was_late = False
         self._work_began = 0.0
@@ -27,6 +30,11 @@ class BlockedTime:
     def take(self) -> float:
         """The seconds since the last call."""
         seconds, self._seconds = self._seconds, 0.0
+        return seconds
+
+    def take_delayed(self) -> float:
+        """The length of the short pauses that have found the process busy since the last call, and all delays."""
+        seconds, self._delayed_seconds = self._delayed_seconds, 0.0
         return seconds
 
     def note_work(self) -> None:
@@ -57,10 +65,12 @@ class BlockedTime:
             if pause <= 0:
                 return
             yield pause, None
-            now = self._end_pause(now + pause)
+            now = self._end_pause(now + pause, pause)
 
-    def _end_pause(self, due: float) -> float:
+    def _end_pause(self, due: float, probe_seconds: float = 0.0) -> float:
         now = time.monotonic()
+        if now - due >= _BUSY_SECONDS:
+            self._delayed_seconds += probe_seconds + now - due
         if now - due >= _LATE_SECONDS:
             self._seconds += now - due
             self._was_late = True

@@ -1,4 +1,4 @@
-"""Measures for the nodes' metrics how long the handlers run, and how long the process is blocked.
+"""Measures for the nodes' metrics how long the handlers run, and how long the process is busy or blocked.
 
 Only the application adds names, by registering handlers. All other events count under the empty name.
 """
@@ -15,6 +15,7 @@ from .._session.sockets import Sockets
 from .._wire import outgoing
 from .._wire.fields import Json
 from .blocked import BlockedTime
+from .busy import BusyTime
 
 _NAMES_MAX = 256
 _BOUNDS = [2**power / 1000 for power in range(12)]
@@ -53,6 +54,7 @@ class Timings:
         self._by_name = {"": self._other}
         self._links: WeakSet[Link] = WeakSet()
         self.blocked = BlockedTime()
+        self._busy = BusyTime(has_own_thread=server.is_asyncio_based())
         self._ticks = 0
 
     def trigger_event(self, event: object, *args: Any) -> Any:
@@ -81,7 +83,7 @@ class Timings:
 
     def add_link(self, link: Link) -> None:
         self._links.add(link)
-        link.send(outgoing.timings({"names": [*self._by_name]}))
+        link.send(outgoing.timings({"names": [*self._by_name], "busy_ms": 0}))
 
     def send_new_names(self) -> None:
         new = []
@@ -94,7 +96,7 @@ class Timings:
             self._send_to_all({"names": new})
 
     def tick(self) -> None:
-        """Once per second, sends the running times to one node, and the blocked time to all."""
+        """Once per second, sends the running times to one node, and the busy and blocked times to all."""
         self._ticks += 1
         if self._ticks % _REPORT_TICKS:
             return
@@ -105,8 +107,11 @@ class Timings:
         link = min(usable, key=lambda link: link.home is not None, default=None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):
             link.send(outgoing.timings({"handlers": handlers}))
+        report = self._busy.take(self.blocked.take_delayed())
         if blocked := self.blocked.take():
-            self._send_to_all({"blocked_ms": min(round(blocked * 1000), 2**31)})
+            report["blocked_ms"] = min(round(blocked * 1000), 2**31)
+        if report:
+            self._send_to_all(report)
 
     def _own_name(self, event: object) -> str:
         """An event's name, unless only a client has chosen it."""

@@ -1,0 +1,32 @@
+"""Estimates the utilization of the event loop or, with threads, that of the interpreter's lock.
+
+No Python event loop records its idle time. CPU time shows handlers that compute, and the probes of `blocked` that end
+late show those that make a synchronous call. The estimate is the larger of the two.
+"""
+
+import time
+
+from .._wire.fields import Json
+
+# A period with a lower utilization is not reported, so that an idle process wakes no node.
+_REPORTED_MIN = 0.02
+_MS_MAX = 2**31
+
+
+class BusyTime:
+    def __init__(self, *, has_own_thread: bool) -> None:
+        """An asyncio loop has its own thread, and is not busy while other threads compute."""
+        self._has_own_thread = has_own_thread
+        self._began: tuple[float, float] | None = None
+
+    def take(self, delayed_seconds: float) -> Json:
+        """Ends a period, and returns its fields of `TIMINGS`. They are empty if the process was idle."""
+        now, cpu = time.monotonic(), time.thread_time() if self._has_own_thread else time.process_time()
+        began, self._began = self._began, (now, cpu)
+        if began is None:
+            return {}
+        elapsed = now - began[0]
+        busy = min(max(cpu - began[1], delayed_seconds), elapsed)
+        if busy <= 0 or busy < _REPORTED_MIN * elapsed:
+            return {}
+        return {"busy_ms": min(round(busy * 1000), _MS_MAX), "elapsed_ms": min(round(elapsed * 1000), _MS_MAX)}
