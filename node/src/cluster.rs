@@ -208,11 +208,15 @@ fn member_state(state: mesh::MemberState) -> MemberState {
 fn sample_workers(context: &Context) {
     let (metrics, now) = (&context.metrics, clock::now());
     metrics.worker_blocked_seconds.clear();
+    metrics.worker_busy_seconds.clear();
     metrics.worker_wait_seconds.clear();
     for link in context.workers.links().iter() {
         let [worker, name] = [("worker", link.hello().id.clone()), ("name", link.hello().name.clone())];
         if let Some(blocked) = link.blocked_ms().map(Duration::from_millis) {
             metrics.worker_blocked_seconds.get_or_create(&[worker.clone(), name.clone()]).inc_by(blocked.as_secs_f64());
+        }
+        if let Some(busy) = link.busy().total() {
+            metrics.worker_busy_seconds.get_or_create(&[worker.clone(), name.clone()]).inc_by(busy.as_secs_f64());
         }
         if link.is_probed() {
             let labels = [worker, name, ("event", link.wait().slow_event(now).unwrap_or_default())];

@@ -194,8 +194,9 @@ metrics! {
     webhook_waiting_bytes: Gauge = "Bytes of webhook events that await delivery";
     workers: Gauge = "Workers linked to this node";
     worker_links: By<WorkerTransport, Gauge> = "Workers linked to this node, by how their links travel";
-    // These two are filled before each scrape, so that they have only the linked workers.
+    // These three are filled before each scrape, so that they have only the linked workers.
     worker_blocked_seconds: ByWorker = "How long each linked worker's event loop has been blocked";
+    worker_busy_seconds: ByWorker = "How long each linked worker's event loop has been busy";
     worker_wait_seconds: ByWorkerAndEvent = "How long a client's packet waits for each worker";
     worker_carried_links_broken: Counter = "Links of this node's own workers over QUIC that broke, stalled or overflowed";
     worker_carried_volatile_dropped: Counter = "Volatile events of this node's own workers that were dropped for a slow node";

@@ -1,17 +1,19 @@
-// One chart with its headline and legend. The pointer or the arrow keys select a moment in all charts at once.
+// One chart with its headline and legend. The pointer or the arrow keys select a moment in all charts at once,
+// and a click or Enter opens the connections of that moment.
 
 /* global uPlot */
 import { element, update } from "./dom.js";
 import { clock, compact, NONE, sum } from "./format.js";
+import { searchInterval } from "./search.js";
 
 /**
- * @typedef {{ label: string, colour: string, values: number[] }} Series `colour` names a variable of the style sheet.
- * @typedef {{ times: number[], range: [number, number], marks: number[] }} Frame All are Unix milliseconds.
+ * @typedef {{ label: string, colour: string, values: (number | null)[] }} Series `colour` names a variable of the style sheet. Null is unknown.
+ * @typedef {{ times: number[], range: [number, number], marks: number[], step: number }} Frame `step` is in seconds, the rest in Unix milliseconds.
  * @typedef {object} Options
  * @property {string} title
  * @property {(value: number) => string} format
  * @property {(value: number) => string} [tick] Formats the values of the axis.
- * @property {number} [top] The axis reaches at least this value.
+ * @property {number} [top] The axis ends at this value, instead of following the data.
  * @property {boolean} [isBars] Bars are stacked and summed over the period. Lines show their latest value.
  */
 
@@ -34,7 +36,7 @@ export class Chart {
   /** @type {Series[]} */
   #series = [];
   /** @type {Frame} */
-  #frame = { times: [], range: [0, 1], marks: [] };
+  #frame = { times: [], range: [0, 1], marks: [], step: 0 };
 
   /**
    * @param {HTMLElement} parent
@@ -43,7 +45,7 @@ export class Chart {
   constructor(parent, options) {
     this.#options = options;
     this.#card = element("section", "card chart", element("h3", "", options.title), this.#headline, this.#area, this.#legend);
-    Object.assign(this.#card, { tabIndex: 0, ariaLabel: options.title, ariaKeyShortcuts: "ArrowLeft ArrowRight" });
+    Object.assign(this.#card, { tabIndex: 0, ariaLabel: options.title, ariaKeyShortcuts: "ArrowLeft ArrowRight Enter" });
     this.#card.addEventListener("keydown", (event) => this.#press(event));
     this.#card.addEventListener("blur", () => this.#select(undefined));
     parent.append(this.#card);
@@ -65,7 +67,7 @@ export class Chart {
     const [before, after] = [this.#series, series].map((all) => all.map(({ label }) => label).join());
     [this.#frame, this.#series] = [frame, series];
     // Each bar includes those after it, which are drawn over it.
-    const stacked = () => series.map((_, from) => frame.times.map((_, at) => sum(series.slice(from).map(({ values }) => values[at]))));
+    const stacked = () => series.map((_, from) => frame.times.map((_, at) => sum(series.slice(from).map(({ values }) => values[at] ?? 0))));
     /** @type {uPlot.AlignedData} */
     const data = [frame.times, ...(this.#options.isBars ? stacked() : series.map(({ values }) => values))];
     if (this.#plot && before === after) {
@@ -73,6 +75,7 @@ export class Chart {
     } else {
       this.#plot?.destroy();
       this.#plot = new uPlot(this.#plotOptions(), data, this.#area);
+      this.#plot.over.addEventListener("click", ({ offsetX }) => this.#open(this.#plot?.posToIdx(offsetX)));
     }
     this.#describe();
   }
@@ -84,7 +87,7 @@ export class Chart {
   /** @returns {uPlot.Options} */
   #plotOptions() {
     const axis = { stroke: () => colourOf("quiet"), font: "11px system-ui, sans-serif", ticks: { show: false } };
-    const { tick = compact, top = 4 } = this.#options;
+    const { tick = compact, top } = this.#options;
     const bars = uPlot.paths.bars?.({ size: [0.8, 12, 2], align: -1 });
     /** @param {Series} series */
     const style = ({ colour }) =>
@@ -98,7 +101,7 @@ export class Chart {
       cursor: { y: false, points: { show: false }, drag: { x: false }, sync: { key: "charts" } },
       scales: {
         x: { time: false, range: () => this.#frame.range },
-        y: { range: (_plot, _min, max) => [0, Math.max(max * 1.1, top)] },
+        y: { range: (_plot, _min, max) => [0, top ?? Math.max(max * 1.1, 4)] },
       },
       axes: [
         {
@@ -139,11 +142,13 @@ export class Chart {
   #describe() {
     const [{ format, isBars }, { times }] = [this.#options, this.#frame];
     const at = this.#plot?.cursor.idx ?? -1;
-    const shown = this.#series.map(({ values }) => values[at] ?? (isBars ? sum(values) : (values.at(-1) ?? 0)));
+    const shown = this.#series.map(({ values }) => (at in times ? values[at] : isBars ? sum(values.map(Number)) : values.at(-1)) ?? null);
+    /** @param {(number | null)[]} values */
+    const total = (values) => (times.length === 0 || values.includes(null) ? NONE : format(sum(values.map(Number))));
     const when = at in times ? `at ${clock(times[at])}` : isBars ? "in this period" : "now";
-    update(this.#headline, [element("strong", "", times.length > 0 ? format(sum(shown)) : NONE), element("span", "quiet", when)]);
+    update(this.#headline, [element("strong", "", total(shown)), element("span", "quiet", when)]);
     const items = this.#series.map(({ label, colour }, index) => {
-      const item = element("li", "state", label, element("span", "", format(shown[index])));
+      const item = element("li", "state", label, element("span", "", total([shown[index]])));
       item.style.setProperty("--tone", `var(--${colour})`);
       return item;
     });
@@ -155,9 +160,16 @@ export class Chart {
     const { times } = this.#frame;
     const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     if (event.key === "Escape") this.#select(undefined);
+    if (event.key === "Enter") this.#open(this.#plot?.cursor.idx ?? undefined);
     if (!step || event.altKey || event.metaKey) return;
     event.preventDefault();
     this.#select(times[Math.max((this.#plot?.cursor.idx ?? times.length) + step * (event.shiftKey ? 10 : 1), 0)]);
+  }
+
+  /** @param {number | undefined} index */
+  #open(index) {
+    const { times, step } = this.#frame;
+    if (index !== undefined && index in times) searchInterval(times[index], step);
   }
 
   /** @param {number | undefined} time */

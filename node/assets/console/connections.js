@@ -1,8 +1,11 @@
 // The connections that match a search, and the timeline of one of them.
 
 /** @import { Entry, Replies } from "./replies" */
+/** @import { Search } from "./search.js" */
+import { listChanges } from "./activity.js";
 import { byId, element, update } from "./dom.js";
 import { clock, duration, moment, NONE } from "./format.js";
+import { fragment } from "./search.js";
 import { Table } from "./table.js";
 
 /** @type {Record<string, [label: string, tone: string]>} */
@@ -38,10 +41,11 @@ const table = new Table("matches", [
 ]);
 
 /**
- * The last entry of each connection, newest first, with the user and socket of its earlier ones.
+ * The last entry of each connection, with the user and socket of its earlier ones.
  * @param {Entry[]} entries
+ * @param {number} [at] The entries nearest to this time come first, instead of the newest.
  */
-export function latestOfEach(entries) {
+export function latestOfEach(entries, at) {
   /** @type {Map<unknown, Entry>} */
   const latest = new Map();
   for (const entry of entries.filter(({ connection, address }) => connection ?? address)) {
@@ -52,24 +56,29 @@ export function latestOfEach(entries) {
     latest.delete(key);
     latest.set(key, { user, socket, ...entry });
   }
-  return [...latest.values()].reverse();
+  const newestFirst = [...latest.values()].reverse();
+  return at ? newestFirst.sort((a, b) => Math.abs(a.time - at) - Math.abs(b.time - at)) : newestFirst;
 }
 
 /**
  * @param {Replies["trace"]} reply
- * @param {string} search
+ * @param {Search} wanted
  * @param {string | undefined} selected
  */
-export function showMatches({ entries, complete_since: since, truncated }, search, selected) {
+export function showMatches({ entries, complete_since: since, truncated }, wanted, selected) {
+  const { search, at } = wanted;
   /** @param {Entry} entry */
   const link = ({ connection, user, socket }) => {
     if (!connection) return user ?? NONE;
-    const href = `#${new URLSearchParams({ search, connection })}`;
+    const href = fragment(wanted, connection);
     return Object.assign(element("a", "", user ?? element("code", "", socket ?? connection)), { href, ariaCurrent: `${connection === selected}` });
   };
-  const whenEmpty = search ? "No recorded connection matches this user, socket id, room or address." : "No such connection has been recorded.";
-  table.show(latestOfEach(entries).map((entry) => ({ ...entry, link: link(entry) })), whenEmpty);
-  byId("reach").textContent = `The record is complete since ${moment(since)}.${truncated ? " Only the latest matches are shown." : ""}`;
+  const whenEmpty = search ? "No recorded connection matches this user, socket id, room or address" : "No such connection has been recorded";
+  table.show(latestOfEach(entries, at).map((entry) => ({ ...entry, link: link(entry) })), `${whenEmpty}${at ? " at that time" : ""}.`);
+  listChanges("nearby", at ? entries.filter(({ kind }) => kind === "deploy" || kind === "crash") : []);
+  const order = at ? `The connections nearest to ${moment(at)}, local time, come first. ` : "";
+  const rest = truncated ? ` Only the ${at ? "nearest" : "latest"} matches are shown.` : "";
+  byId("reach").textContent = `${order}The record is complete since ${moment(since)}.${rest}`;
 }
 
 /** @param {Entry[] | undefined} entries Those of one connection, if one is selected. */

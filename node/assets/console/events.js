@@ -1,6 +1,6 @@
 // The table of events by name, with the failing ones first, and then the slowest.
 
-/** @import { Durations, EventRow, Replies } from "./replies" */
+/** @import { Durations, EventRow, Replies, StoredName } from "./replies" */
 /** @typedef {import("./table.js").Column<EventRow>} Column */
 import { control, element } from "./dom.js";
 import { bytes, duration, NONE, number, sum } from "./format.js";
@@ -88,19 +88,20 @@ const marks = (row) =>
 const REPLAY = { flag: "replay", state: "replayed", effect: "Its broadcasts are stored for clients that join later" };
 const RETAIN = { flag: "retain", state: "retained", effect: "Its newest broadcast in each room is sent at every join" };
 
-/** The names of `--replay` and `--retain`. @type {Map<string, typeof REPLAY & { active: boolean }>} */
+/** The names of `--replay` and `--retain`. @type {Map<string, typeof REPLAY & StoredName>} */
 let replayed = new Map();
 
 /** @param {EventRow} row */
-function replayMark({ event, sent }) {
+function replayMark({ event }) {
   /** @type {(tone: string, label: string, title: string) => HTMLElement[]} */
   const mark = (tone, label, title) => [Object.assign(element("span", `fault ${tone}`, label), { title })];
   const stored = replayed.get(event);
   if (!stored) return [];
-  const { flag, state, effect, active } = stored;
+  const { flag, state, effect, active, sent, similar } = stored;
   if (!active) return mark("warn", `${flag} waits`, `It begins when all instances have this name in --${flag}`);
-  if (sent.count > 0) return mark("good", state, effect);
-  return mark("warn", `${state}, but not sent`, `No client has received an event of this name in this period. Check its spelling in --${flag}`);
+  if (sent) return mark("good", state, effect);
+  if (similar === undefined) return mark("", `${state}, none sent yet`, `${effect}. No client has received one since the start`);
+  return mark("warn", `${state}, but clients get "${similar}"`, `No client has received an event of this name since the start. Check its spelling in --${flag}`);
 }
 
 /** The row of a name that was not used. @param {string} event @returns {EventRow} */
@@ -139,8 +140,8 @@ control("event-filter").addEventListener("input", render);
 /** @param {Replies["events"]} reply */
 export function showEvents({ events: used, replayed: names = [], retained = [] }) {
   replayed = new Map();
-  for (const { event, active } of names) replayed.set(event, { ...REPLAY, active });
-  for (const { event, active } of retained) replayed.set(event, { ...RETAIN, active });
+  for (const name of names) replayed.set(name.event, { ...REPLAY, ...name });
+  for (const name of retained) replayed.set(name.event, { ...RETAIN, ...name });
   const events = used.concat([...replayed.keys()].filter((event) => !used.some((row) => row.event === event)).map(unused));
   // Similar times rank equally, so that the rows do not change places at each refresh.
   /** @param {EventRow} row */

@@ -12,6 +12,9 @@ export const sum = (values) => values.reduce((total, value) => total + value, 0)
 /** @param {number} value */
 export const number = (value) => (value >= 1e6 ? compact(value) : (value < 10 ? SMALL : WHOLE).format(value));
 
+/** @param {number} share From 0 to 1. */
+export const percent = (share) => `${Math.round(share * 100)} %`;
+
 /** @param {number} value */
 export function bytes(value) {
   const power = Math.min(Math.floor(Math.log10(Math.max(value, 1)) / 3), 4);

@@ -9,14 +9,13 @@ import { latestOfEach, showMatches, showTimeline } from "./connections.js";
 import { byId, control, element, update } from "./dom.js";
 import { showEvents } from "./events.js";
 import { loadProblems, showUnhandled } from "./faults.js";
+import { currentSearch, fragment, parameters, route, showSearch } from "./search.js";
 
 /** @typedef {{ missing: string[], show: (hasWorkers: boolean) => void }} Loaded */
 
 const REFRESH_MS = 2000;
 
 let [refreshes, timer, isPaused] = [0, 0, false];
-
-const route = () => new URLSearchParams(location.hash.slice(1));
 
 /** @returns {Promise<Loaded>} */
 async function loadOverview() {
@@ -42,18 +41,17 @@ async function loadOverview() {
 
 /** @returns {Promise<Loaded>} */
 async function loadConnections() {
-  const search = route().get("search") ?? "";
-  const matches = await get("trace", { search, kind: control("kind").value });
-  const newest = search ? latestOfEach(matches.entries).find((entry) => entry.connection) : undefined;
-  const connection = route().get("connection") ?? newest?.connection;
+  const [wanted, hash] = [currentSearch(), location.hash];
+  const matches = await get("trace", { ...parameters(wanted), kind: control("kind").value });
+  const first = wanted.search ? latestOfEach(matches.entries, wanted.at).find((entry) => entry.connection) : undefined;
+  const connection = route().get("connection") ?? first?.connection;
   const timeline = connection ? await get("trace", { connection }) : undefined;
   return {
     missing: matches.missing_nodes,
     show() {
       // The timeline stays with this connection when a newer one matches.
-      if (connection && !route().has("connection") && route().get("search") === search)
-        history.replaceState(null, "", `#${new URLSearchParams({ search, connection })}`);
-      showMatches(matches, search, connection);
+      if (connection && !route().has("connection") && location.hash === hash) history.replaceState(null, "", fragment(wanted, connection));
+      showMatches(matches, wanted, connection);
       showTimeline(timeline?.entries);
     },
   };
@@ -108,15 +106,11 @@ async function refresh() {
 }
 
 async function navigate() {
-  control("search").value = route().get("search") ?? "";
+  showSearch();
   await refresh();
   if (route().has("connection")) byId("detail").scrollIntoView({ block: "nearest" });
 }
 
-byId("search-form").addEventListener("submit", (event) => {
-  event.preventDefault();
-  location.hash = `${new URLSearchParams({ search: control("search").value.trim() })}`;
-});
 byId("sign-in").addEventListener("submit", (event) => {
   event.preventDefault();
   setKey(control("key").value.trim());

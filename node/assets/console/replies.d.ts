@@ -21,6 +21,13 @@ export interface EventRow {
   exceptions: number;
 }
 
+export interface StoredName {
+  event: string;
+  active: boolean;
+  sent: boolean;
+  similar?: string;
+}
+
 export interface Point {
   time: number;
   connections: number;
@@ -28,7 +35,7 @@ export interface Point {
   waiting: number;
   received: number;
   sent: number;
-  blocked_ms: number;
+  utilization?: number;
   closed: Record<string, number>;
   causes: Record<string, number>;
 }
@@ -71,7 +78,7 @@ export interface Entry {
 /** By route. */
 export interface Replies {
   activity: { step_seconds: number; points: Point[]; cause_titles: Record<string, string>; missing_nodes: string[] };
-  events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: { event: string; active: boolean }[]; retained?: { event: string; active: boolean }[] };
+  events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: StoredName[]; retained?: StoredName[] };
   trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
   workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string; unbalanced?: string }[] };
   cluster: {

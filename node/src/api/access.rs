@@ -193,7 +193,10 @@ impl CallerRole {
     /// The refusal of a call that needs this role.
     fn refusal(self, role: &str) -> ApiError {
         let Some(has) = self.0.map(Role::as_str) else {
-            return ApiError::unauthorized("send one of the keys of admin.keys: Authorization: Bearer KEY");
+            return ApiError::unauthorized(
+                "send one of the keys of admin.keys: Authorization: Bearer KEY. Under `starling start`, the link that \
+                 `starling console` prints has a key",
+            );
         };
         let message = format!("this call needs a key with the role {role}, and yours has the role {has}");
         ApiError::forbidden(message)

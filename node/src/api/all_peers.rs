@@ -15,11 +15,21 @@ pub(super) async fn request<T: DeserializeOwned>(
     body: &[u8],
     timeout: Duration,
 ) -> Vec<(String, Option<T>)> {
+    request_members(node, kind, body, timeout).await.into_iter().map(|(peer, reply)| (peer.name, reply)).collect()
+}
+
+/// As [`request`], with all that the view has about each peer.
+pub(super) async fn request_members<T: DeserializeOwned>(
+    node: &NodeState,
+    kind: &str,
+    body: &[u8],
+    timeout: Duration,
+) -> Vec<(Member, Option<T>)> {
     let Some(mesh) = &node.mesh else { return Vec::new() };
     let (view, call) = (mesh.view(), &node.peer_call(kind, body, timeout));
     let send = |peer: &Member| {
-        let (id, name, is_down) = (peer.node, peer.name.clone(), peer.state == MemberState::Down);
-        async move { (name, if is_down { None } else { call.query(id).await.ok() }) }
+        let (id, peer, is_down) = (peer.node, peer.clone(), peer.state == MemberState::Down);
+        async move { (peer, if is_down { None } else { call.query(id).await.ok() }) }
     };
     let peers = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left);
     let requests: Vec<_> = peers.map(send).collect();

@@ -1,7 +1,7 @@
 //! Serves the console. Its files are static and hold no secrets: it loads its data from the API, with a key if one is
 //! needed.
 
-use axum::{Router, http::header, routing::get};
+use axum::{Router, extract::State, http::header, response::Html, routing::get};
 
 use super::Shared;
 
@@ -16,7 +16,6 @@ macro_rules! own {
 
 /// The path, the content type and the text of each file.
 const FILES: &[(&str, &str, &str)] = &[
-    ("/", "text/html; charset=utf-8", include_str!("../../assets/console/index.html")),
     ("/console/icon.svg", "image/svg+xml", include_str!("../../assets/demo/icon.svg")),
     ("/console/uplot.css", STYLE, include_str!("../../assets/uplot/uPlot.min.css")),
     ("/console/uplot.js", SCRIPT, include_str!("../../assets/uplot/uPlot.iife.min.js")),
@@ -31,11 +30,19 @@ const FILES: &[(&str, &str, &str)] = &[
     own!("faults.js", SCRIPT),
     own!("format.js", SCRIPT),
     own!("main.js", SCRIPT),
+    own!("search.js", SCRIPT),
     own!("table.js", SCRIPT),
 ];
 
+/// The page must know whether `starling start` runs the node, also when it has no key or the node has stopped.
+async fn page(State(state): State<Shared>) -> Html<String> {
+    let page = include_str!("../../assets/console/index.html");
+    let has_application = state.context.settings().config.has_application();
+    Html(if has_application { page.replacen("<body>", "<body data-start>", 1) } else { page.to_owned() })
+}
+
 pub(super) fn routes() -> Router<Shared> {
-    FILES.iter().fold(Router::new(), |router, &(path, kind, text)| {
+    FILES.iter().fold(Router::new().route("/", get(page)), |router, &(path, kind, text)| {
         router.route(path, get(([(header::CONTENT_TYPE, kind)], text)))
     })
 }

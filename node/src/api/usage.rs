@@ -5,6 +5,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod events;
+mod sharing;
 
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::all_peers;
 use crate::{
-    metrics::Metrics,
+    metrics::recent::{Run, Steps},
     runtime::{clock, time::next_tick},
-    state::{NodeState, departures::ClientCount, shutdown::Urgency},
+    state::NodeState,
 };
 
 /// The kind of the mesh request.
@@ -22,8 +23,6 @@ pub(crate) const KIND: &str = "usage";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 /// Longer, because a name is listed without the reply of a peer that is late.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node with more peers than this sends its number of clients less often than every second.
-const COUNTS_PER_SECOND: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -31,11 +30,16 @@ enum PeerRequest {
     Events {
         total: bool,
     },
-    Activity(activity::Steps),
+    Activity(Steps),
+    /// The peer's copies of the traffic of all other runs.
+    Copies {
+        steps: Steps,
+        except: Vec<Run>,
+    },
     /// Which of these event names the peer's clients have chosen.
     FromClients(Vec<String>),
-    /// The peer keeps this count for the record of the sender's departure.
-    Clients(ClientCount),
+    /// The peer keeps this for the time after the sender's departure.
+    Clients(sharing::Update),
 }
 
 /// The reply to a peer's request, if that is valid.
@@ -43,10 +47,11 @@ pub(crate) fn reply(node: &NodeState, request: &[u8]) -> Option<Vec<u8>> {
     match serde_json::from_slice(request).ok()? {
         PeerRequest::Events { total } => serde_json::to_vec(&events::own(node, total)).ok(),
         PeerRequest::Activity(steps) => serde_json::to_vec(&activity::own(node, steps)).ok(),
-        PeerRequest::Clients(count) => {
-            if node.settings().config.has_application() {
-                node.departures.note_count(count, clock::wall_ms());
-            }
+        PeerRequest::Copies { steps, except } => {
+            serde_json::to_vec(&node.metrics.recent.peers.read(steps, &except)).ok()
+        }
+        PeerRequest::Clients(update) => {
+            sharing::receive(node, &update);
             serde_json::to_vec(&()).ok()
         }
         PeerRequest::FromClients(mut names) => {
@@ -72,39 +77,17 @@ async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerReques
 
 /// Samples the metrics and reviews the event names every second. Never returns.
 pub(crate) async fn watch(node: &NodeState) {
-    tokio::join!(take_samples(&node.metrics), review_names(node), share_client_count(node));
+    tokio::join!(take_samples(node), review_names(node), sharing::share(node));
 }
 
-/// Sends an instance's number of clients to its peers when that or the cluster has changed, and once more at its stop.
-async fn share_client_count(node: &NodeState) {
-    let Some(mesh) = node.mesh.as_ref().filter(|_| node.settings().config.has_application()) else { return };
-    let count = |is_stopping| ClientCount {
-        ordinal: node.node.0,
-        generation: node.generation,
-        clients: node.open_connections() as u64,
-        is_stopping,
-    };
-    let share_changes = async {
-        let mut confirmed = None;
-        loop {
-            let (count, view) = (count(false), mesh.view());
-            if confirmed != Some((count, view.version)) {
-                let (replies, _) = request_all::<()>(node, &PeerRequest::Clients(count)).await;
-                confirmed = (replies.len() + 1 >= view.members.len()).then_some((count, view.version));
-            }
-            next_tick(Duration::from_secs(1 + (view.members.len() / COUNTS_PER_SECOND) as u64)).await;
-        }
-    };
-    tokio::select! {
-        () = share_changes => {}
-        () = node.shutdown.reaches(Urgency::Paced) => {}
-    }
-    request_all::<()>(node, &PeerRequest::Clients(count(true))).await;
-}
-
-async fn take_samples(metrics: &Metrics) {
+async fn take_samples(node: &NodeState) {
+    let (metrics, recent) = (&node.metrics, &node.metrics.recent);
     loop {
-        metrics.recent.record(activity::sample(metrics, clock::wall_ms() / 1_000), || events::by_name(metrics));
+        let now = clock::wall_ms() / 1_000;
+        recent.samples.record(activity::sample(metrics, now));
+        recent.minute.record(now, events::by_name(metrics));
+        activity::sample_workers(node);
+        sharing::review_peers(node, now);
         next_tick(Duration::from_secs(1)).await;
     }
 }

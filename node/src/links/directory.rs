@@ -142,6 +142,9 @@ pub(crate) struct WorkerReport {
     /// How long its event loop has been blocked since it linked, in milliseconds. Absent until it has reported that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocked_ms: Option<u64>,
+    /// The share of the last second in which its event loop was not idle, from 0 to 1. Absent until it has reported that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) utilization: Option<f64>,
     /// How long a client's packet waits for it now, in milliseconds. Absent on a carried link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) wait_ms: Option<u64>,
@@ -158,7 +161,7 @@ impl WorkerReport {
         let (hello, now) = (link.hello(), clock::now());
         let states = [
             (link.is_stopping(), "stopping"),
-            (!link.is_serving() && !link.is_foreign(), "job"),
+            (link.is_job(), "job"),
             (!link.is_responsive(), "slow"),
             (link.lingers(), "lingering"),
             (hello.standby, "standby"),
@@ -171,6 +174,7 @@ impl WorkerReport {
             connections: link.connections(),
             queued_bytes: link.queued_bytes(),
             blocked_ms: link.blocked_ms(),
+            utilization: link.utilization(now).map(|percent| f64::from(percent) / 100.0),
             wait_ms: link.is_probed().then(|| u64::try_from(link.wait().duration(now).as_millis()).unwrap_or(u64::MAX)),
             slow_event: link.wait().slow_event(now),
             lingering: node.application.lingering().report().remove(&hello.id),

@@ -10,6 +10,12 @@ use crate::{
 
 pub(super) fn record(node: &NodeState, link: &Link, timings: Timings, batches: &mut Batches<'_>) {
     link.add_blocked_ms(timings.add_to(&node.metrics));
+    if let Some(time) = timings.busy_time() {
+        link.busy().add(time, clock::now());
+        if !link.is_job() {
+            node.metrics.recent.utilization.record(time.percent(), time.elapsed_ms.into(), clock::wall_ms());
+        }
+    }
     if timings.is_probe_reply() {
         link.wait().end_probe(clock::now());
     }

@@ -7,6 +7,7 @@ use super::*;
 fn metrics() -> Metrics {
     let metrics = Metrics::new(&["shard-0".to_owned(), "mesh".to_owned()]);
     drop(metrics.worker_blocked_seconds.get_or_create(&[("worker", "a".to_owned()), ("name", "b".to_owned())]));
+    drop(metrics.worker_busy_seconds.get_or_create(&[("worker", "a".to_owned()), ("name", "b".to_owned())]));
     drop(metrics.worker_wait_seconds.get_or_create(&["worker", "name", "event"].map(|it| (it, "a".to_owned()))));
     metrics
 }

@@ -5,13 +5,17 @@
 //! - The output queue is bounded. A worker that lets it overflow loses its link, never single frames. Only
 //!   acks for broadcasts and relayed messages are dropped before they are queued.
 
+pub(crate) mod busy;
 mod duty;
 mod silence;
 pub(crate) mod wait;
 
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Instant,
 };
 
 use parking_lot::Mutex;
@@ -20,7 +24,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::{duty::Duty, silence::Silence, wait::Wait};
+use self::{busy::Busy, duty::Duty, silence::Silence, wait::Wait};
 use super::{
     admissions::Admissions,
     command::{Hello, Start},
@@ -60,6 +64,7 @@ pub(crate) struct Link {
     visible: AtomicU64,
     /// Set by the first `TIMINGS`.
     blocked_ms: OnceLock<AtomicU64>,
+    busy: Busy,
     page_requests: Gauge,
     pages_cut: CancellationToken,
     silence: Silence,
@@ -99,6 +104,15 @@ impl Link {
 
     pub(crate) fn add_blocked_ms(&self, ms: u64) {
         self.blocked_ms.get_or_init(AtomicU64::default).fetch_add(ms, Relaxed);
+    }
+
+    pub(crate) fn busy(&self) -> &Busy {
+        &self.busy
+    }
+
+    /// The present utilization of the worker's event loop in percent, if that is known. A blocked worker cannot report it.
+    pub(crate) fn utilization(&self, now: Instant) -> Option<u8> {
+        if self.wait.is_blocked(now) { Some(100) } else { self.busy.percent(now) }
     }
 
     pub(crate) fn hello(&self) -> &Hello {
@@ -368,6 +382,11 @@ impl Link {
     /// Whether the worker can take the connections of other workers now.
     pub(crate) fn can_resume(&self) -> bool {
         self.hello.resume && self.duty.is_ready() && self.takes_new_clients() && !self.is_silent()
+    }
+
+    /// Whether the process only emits, and gets no clients.
+    pub(crate) fn is_job(&self) -> bool {
+        !self.is_stopping() && !self.is_serving() && !self.is_foreign()
     }
 
     pub(crate) fn is_responsive(&self) -> bool {

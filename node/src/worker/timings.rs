@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::exception::Exception;
+use super::{exception::Exception, link::busy::BusyTime};
 use crate::metrics::{Durations, Metrics};
 
 #[derive(Debug, Default, Deserialize)]
@@ -15,6 +15,9 @@ pub(crate) struct Timings {
     /// Running times by event name. Catch-all handlers have an empty name.
     handlers: Vec<(String, Durations)>,
     blocked_ms: u32,
+    /// For how long the event loop was busy during the last `elapsed_ms`.
+    busy_ms: Option<u32>,
+    elapsed_ms: u32,
     /// How many events had no handler, by the names that clients have chosen.
     unhandled: Vec<(String, u32)>,
     /// How many queries have resolved without a silent node or worker.
@@ -27,6 +30,10 @@ pub(crate) struct Timings {
 impl Timings {
     pub(crate) fn is_probe_reply(&self) -> bool {
         self.probed
+    }
+
+    pub(crate) fn busy_time(&self) -> Option<BusyTime> {
+        self.busy_ms.map(|busy_ms| BusyTime { busy_ms, elapsed_ms: self.elapsed_ms })
     }
 
     /// How long the handlers of each event have run in all.

@@ -5,7 +5,7 @@ import time
 
 import pytest
 import socketio
-from harness import linked, until
+from harness import linked, run, until
 
 
 @pytest.mark.parametrize("kind", ["asyncio", "threading"])
@@ -44,3 +44,36 @@ async def test_handlers_are_timed_under_their_own_names_only(cluster, urls, clie
         assert f"{kind}_invented" not in rows
         if is_async:
             await until(is_blocked)
+
+
+@pytest.mark.parametrize(("kind", "work"), [("asyncio", "computes"), ("asyncio", "sleeps"), ("threading", "computes")])
+async def test_short_handlers_that_keep_a_process_busy_saturate_it(cluster, urls, clients, kind, work):
+    sio = socketio.AsyncServer(async_mode="aiohttp") if kind == "asyncio" else socketio.Server(async_mode=kind)
+
+    def handler(_sid):
+        end = time.monotonic() + 0.02
+        while time.monotonic() < end:
+            if work == "sleeps":
+                time.sleep(0.02)
+
+    async def is_between(low, high):
+        # The test shares the worker's process, and must not keep it busy.
+        await asyncio.sleep(0.25)
+        links = [
+            link for each in (await run(cluster.nodes[0].get, "/api/workers"))["nodes"] for link in each["workers"]
+        ]
+        return low <= max(link["utilization"] for link in links if link["name"] == "busy") <= high
+
+    async def keep_calling(client):
+        while not done.is_set():
+            await client.call("work")
+
+    done = asyncio.Event()
+    sio.on("work", handler)
+    async with linked(cluster, sio, name="busy"):
+        client = await clients.connect(urls[1])
+        callers = [asyncio.create_task(keep_calling(client)) for _ in range(4)]
+        await until(lambda: is_between(0.9, 1))
+        done.set()
+        await asyncio.gather(*callers)
+        await until(lambda: is_between(0, 0.3))

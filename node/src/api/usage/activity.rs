@@ -2,24 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{PeerRequest, request_all};
+use super::{KIND, PeerRequest, REQUEST_TIMEOUT};
 use crate::{
-    api::{access::Caller, refusal::ApiError},
+    api::{access::Caller, all_peers, refusal::ApiError},
     metrics::{
         CauseClass, CloseReason, Label, Metrics, PacketType, Sent, Transport,
-        recent::{KEPT_SECONDS, SAMPLE_SECONDS, Sample},
+        recent::{KEPT_SECONDS, Run, Sample, Steps, Traffic},
     },
     runtime::clock,
     state::{NodeState, departures::DepartedInstance},
+    worker::link::wait::BLOCKED_AFTER,
 };
 
-const POINTS_MAX: u64 = 180;
 const DEFAULT_SECONDS: u64 = 300;
-/// How long the nodes have to take a sample before it is requested.
-const SAMPLING_MS: u64 = 500;
 
 /// Selects the period.
 #[derive(Deserialize, JsonSchema)]
@@ -36,7 +35,7 @@ pub(in crate::api) struct ActivityReport {
     step_seconds: u64,
     /// Oldest first. They reach back to the start of the oldest running node at most.
     points: Vec<ActivityPoint>,
-    /// The nodes whose activity is not included.
+    /// The nodes that did not reply. The points include only what those have sent to their peers earlier.
     missing_nodes: Vec<String>,
     /// Each key of a point's `causes`, in plain words.
     cause_titles: BTreeMap<&'static str, &'static str>,
@@ -45,26 +44,14 @@ pub(in crate::api) struct ActivityReport {
 /// The activity in one interval.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct ActivityPoint {
-    /// The end of the interval, in Unix milliseconds.
-    time: u64,
-    /// Open connections at that time.
-    connections: u64,
-    /// Those of them that use HTTP long-polling.
-    polling: u64,
-    /// Clients whose handshake waits for a worker or for `workers.connect_rate`.
-    #[serde(default)]
-    waiting: u64,
-    /// Events from clients.
-    received: u64,
-    /// Events to clients, once per recipient.
-    sent: u64,
+    #[serde(flatten)]
+    traffic: Traffic,
     /// The blocked time that the workers have reported, in milliseconds.
     blocked_ms: u64,
-    /// Closed connections, by the `reason` of `starling_connections_closed_total`.
-    closed: BTreeMap<String, u64>,
-    /// The same connections, by the `cause` of `starling_disconnects_total`.
-    #[serde(default)]
-    causes: BTreeMap<String, u64>,
+    /// The share of the time in which the busiest worker's event loop was not idle, from 0 to 1. Absent if no worker
+    /// has reported that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    utilization: Option<f64>,
     /// The instances that have stopped or were lost. `closed` and `causes` include their clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     departures: Vec<DepartedInstance>,
@@ -72,16 +59,11 @@ pub(super) struct ActivityPoint {
 
 impl ActivityPoint {
     fn add(&mut self, other: ActivityPoint) {
-        self.time = other.time;
-        self.connections += other.connections;
-        self.polling += other.polling;
-        self.waiting += other.waiting;
-        self.received += other.received;
-        self.sent += other.sent;
-        // Each worker reports the same time to every node.
+        self.traffic.time = other.traffic.time;
+        self.traffic.add(other.traffic);
+        // Each worker reports the same times to every node.
         self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
-        other.closed.into_iter().for_each(|(reason, count)| *self.closed.entry(reason).or_default() += count);
-        other.causes.into_iter().for_each(|(cause, count)| *self.causes.entry(cause).or_default() += count);
+        self.utilization = self.utilization.into_iter().chain(other.utilization).reduce(f64::max);
         self.departures.extend(other.departures);
     }
 
@@ -92,18 +74,10 @@ impl ActivityPoint {
         for instance in &self.departures {
             let Some(clients @ 1..) = instance.clients else { continue };
             let reason = if instance.left { CloseReason::Draining } else { CloseReason::TransportError };
-            *self.closed.entry(reason.as_str().to_owned()).or_default() += clients;
-            *self.causes.entry(instance.cause().class().as_str().to_owned()).or_default() += clients;
+            *self.traffic.closed.entry(reason.as_str().to_owned()).or_default() += clients;
+            *self.traffic.causes.entry(instance.cause().class().as_str().to_owned()).or_default() += clients;
         }
     }
-}
-
-/// `count` intervals of `seconds` each. The last ends at the Unix second `end`.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Steps {
-    end: u64,
-    seconds: u64,
-    count: u64,
 }
 
 pub(super) fn sample(metrics: &Metrics, time: u64) -> Sample {
@@ -121,32 +95,42 @@ pub(super) fn sample(metrics: &Metrics, time: u64) -> Sample {
     }
 }
 
+/// Records the utilization of the workers that send no reports now: the idle ones, and those that are blocked.
+pub(super) fn sample_workers(node: &NodeState) {
+    let (utilization, now, now_ms) = (&node.metrics.recent.utilization, clock::now(), clock::wall_ms());
+    for link in node.workers.links().iter().filter(|link| !link.is_job()) {
+        if link.wait().is_blocked(now) {
+            utilization.record(100, clock::micros(BLOCKED_AFTER) / 1_000, now_ms);
+        } else if link.busy().total().is_some() {
+            utilization.record(0, 0, now_ms);
+        }
+    }
+}
+
 /// This node's points.
 pub(super) fn own(node: &NodeState, steps: Steps) -> Vec<ActivityPoint> {
-    let point = |back: u64| {
-        let time = steps.end.checked_sub(back.checked_mul(steps.seconds)?)?;
-        let from = time.saturating_sub(steps.seconds);
-        let (start, end) = node.metrics.recent.around(from, time)?;
+    let recent = &node.metrics.recent;
+    let point = |(from, time): (u64, u64)| {
+        let (start, end) = recent.samples.around(from, time)?;
         Some(ActivityPoint {
-            time: time.checked_mul(1_000)?,
-            connections: end.connections,
-            polling: end.polling,
-            waiting: end.waiting,
-            received: end.received - start.received,
-            sent: end.sent - start.sent,
+            traffic: Traffic::between(&start, &end, time),
             blocked_ms: end.blocked_ms - start.blocked_ms,
-            closed: increases::<CloseReason>(&start.closed, &end.closed),
-            causes: increases::<CauseClass>(&start.causes, &end.causes),
+            utilization: recent.utilization.mean(from, time),
             departures: node.departures.within(from * 1_000..time * 1_000),
         })
     };
-    (0..steps.count.min(POINTS_MAX)).map_while(point).collect()
+    steps.intervals().map_while(point).collect()
 }
 
-/// The counters that have risen, by the values of their label.
-fn increases<L: Label>(start: &[u64], end: &[u64]) -> BTreeMap<String, u64> {
-    let all = L::ALL.iter().map(|label| (label.as_str(), end[label.index()] - start[label.index()]));
-    all.filter(|(_, count)| *count > 0).map(|(label, count)| (label.to_owned(), count)).collect()
+/// The traffic of all runs but those in `except`. `keeper` is a peer whose copies reach back further than this node's.
+async fn copies(node: &NodeState, keeper: Option<NodeId>, steps: Steps, except: Vec<Run>) -> Vec<Traffic> {
+    if let Some(keeper) = keeper {
+        let request = serde_json::to_vec(&PeerRequest::Copies { steps, except: except.clone() }).unwrap_or_default();
+        if let Ok(copies) = node.peer_call(KIND, &request, REQUEST_TIMEOUT).query(keeper).await {
+            return copies;
+        }
+    }
+    node.metrics.recent.peers.read(steps, &except)
 }
 
 /// `GET /api/activity`
@@ -155,17 +139,31 @@ pub(in crate::api) async fn activity(caller: Caller, request: ActivityRequest) -
     if !(1..=KEPT_SECONDS).contains(&period) {
         return Err(ApiError::bad_request(format!("seconds: must be from 1 to {KEPT_SECONDS}")));
     }
-    let seconds = period.div_ceil(POINTS_MAX).next_multiple_of(SAMPLE_SECONDS);
-    let now = clock::wall_ms().saturating_sub(SAMPLING_MS) / 1_000;
-    let steps = Steps { end: now - now % seconds, seconds, count: period.div_ceil(seconds) };
-    let node = &caller.state.context;
-    let (peers, missing_nodes) = request_all::<Vec<ActivityPoint>>(node, &PeerRequest::Activity(steps)).await;
+    let (node, steps) = (&caller.state.context, Steps::last(period, clock::wall_ms()));
+    let request = serde_json::to_vec(&PeerRequest::Activity(steps)).unwrap_or_default();
+    let replies = all_peers::request_members::<Vec<ActivityPoint>>(node, KIND, &request, REQUEST_TIMEOUT).await;
+    let mut all = own(node, steps);
+    let (mut included, mut missing_nodes) = (vec![(node.node.0, node.generation)], Vec::new());
+    let (mut keeper, mut most_points) = (None, all.len());
+    for (peer, reply) in replies {
+        let Some(points) = reply else {
+            missing_nodes.push(peer.name);
+            continue;
+        };
+        if points.len() > most_points {
+            (keeper, most_points) = (Some(peer.node), points.len());
+        }
+        included.push((peer.node.0, peer.generation));
+        all.extend(points);
+    }
     let mut sums = BTreeMap::<u64, ActivityPoint>::new();
-    for point in peers.into_iter().flatten().chain(own(node, steps)) {
-        sums.entry(point.time).or_default().add(point);
+    all.into_iter().for_each(|point| sums.entry(point.traffic.time).or_default().add(point));
+    for traffic in copies(node, keeper, steps, included).await {
+        sums.entry(traffic.time).and_modify(|sum| sum.traffic.add(traffic));
     }
     let mut seen = BTreeSet::new();
     sums.values_mut().for_each(|point| point.count_departures(&mut seen));
     let cause_titles = CauseClass::ALL.iter().map(|class| (class.as_str(), class.description())).collect();
-    Ok(ActivityReport { step_seconds: seconds, points: sums.into_values().collect(), missing_nodes, cause_titles })
+    let points = sums.into_values().collect();
+    Ok(ActivityReport { step_seconds: steps.seconds(), points, missing_nodes, cause_titles })
 }

@@ -6,7 +6,11 @@ use serde::{Deserialize, Serialize};
 use super::{PeerRequest, request_all};
 use crate::{
     api::{access::Caller, refusal::ApiError},
-    metrics::{Metrics, events::Totals, recent::ByName},
+    metrics::{
+        Metrics,
+        events::Totals,
+        recent::{ByName, add_by_name},
+    },
     runtime::clock,
     state::NodeState,
 };
@@ -43,6 +47,28 @@ pub(crate) struct ReplayedEvent {
     event: String,
     /// False while another node lacks the name, so that nothing is stored or replayed.
     active: bool,
+    /// Whether a client has received an event of this name since the nodes' start.
+    #[serde(default)]
+    sent: bool,
+    /// If none has: a name that clients have received, and of which this one may be a misspelling.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    similar: Option<String>,
+}
+
+impl ReplayedEvent {
+    /// `sent_names` are those that clients have received, and `configured` all in `replay.events` and `replay.retain`.
+    fn new(event: &str, active: bool, sent_names: &[&String], configured: &[&String]) -> ReplayedEvent {
+        let sent = sent_names.iter().any(|name| *name == event);
+        let is_similar = |name: &&&String| !sent && !configured.contains(name) && is_misspelling(event, name);
+        let similar = sent_names.iter().find(is_similar).map(|name| (*name).clone());
+        ReplayedEvent { event: event.to_owned(), active, sent, similar }
+    }
+}
+
+/// Whether two names differ only in case, in separators and in one edit.
+fn is_misspelling(a: &str, b: &str) -> bool {
+    let [a, b] = [a, b].map(|name| name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), ""));
+    strsim::osa_distance(&a, &b) <= usize::from(a.len().min(b.len()) > 2)
 }
 
 /// The events of one name.
@@ -60,35 +86,55 @@ pub(super) fn by_name(metrics: &Metrics) -> ByName {
 
 /// This node's period in seconds, and its events in that period.
 pub(super) fn own(node: &NodeState, total: bool) -> (u64, ByName) {
-    let (seconds, before) = match node.metrics.recent.minute_ago().filter(|_| !total) {
-        Some((time, before)) => (((clock::wall_ms() + 500) / 1_000).saturating_sub(time), before),
-        None => (node.health.uptime(clock::now()).as_secs(), ByName::new()),
-    };
-    let mut events = by_name(&node.metrics);
-    events.retain(|name, totals| {
-        *totals = before.get(name).map_or(*totals, |before| totals.combine(before, u64::saturating_sub));
-        *totals != Totals::default()
-    });
-    (seconds.max(1), events)
+    let minute = if total { None } else { node.metrics.recent.minute.read() };
+    minute.unwrap_or_else(|| {
+        let mut events = by_name(&node.metrics);
+        events.retain(|_, totals| *totals != Totals::default());
+        (node.health.uptime(clock::now()).as_secs().max(1), events)
+    })
+}
+
+/// The longest period, the events of all nodes that reply, and the names of the other nodes.
+async fn of_cluster(node: &NodeState, total: bool) -> (u64, ByName, Vec<String>) {
+    let (peers, missing_nodes) = request_all::<(u64, ByName)>(node, &PeerRequest::Events { total }).await;
+    let (mut seconds, mut sums) = own(node, total);
+    for (period, events) in peers {
+        seconds = seconds.max(period);
+        add_by_name(&mut sums, events);
+    }
+    (seconds, sums, missing_nodes)
 }
 
 /// `GET /api/events`
 pub(in crate::api) async fn events(caller: Caller, request: EventsRequest) -> Result<EventsReport, ApiError> {
     let (node, total) = (&caller.state.context, request.total);
-    let (peers, missing_nodes) = request_all::<(u64, ByName)>(node, &PeerRequest::Events { total }).await;
-    let (mut seconds, mut sums) = own(node, total);
-    for (period, events) in peers {
-        seconds = seconds.max(period);
-        for (name, totals) in events {
-            let sum = sums.entry(name).or_default();
-            *sum = sum.combine(&totals, u64::saturating_add);
+    let replay = node.settings().config.replay.clone();
+    let configured = Vec::from_iter(replay.events.iter().chain(&replay.retain));
+    let since_start =
+        async { if total || configured.is_empty() { None } else { Some(of_cluster(node, true).await.1) } };
+    let ((seconds, sums, missing_nodes), since_start) = tokio::join!(of_cluster(node, total), since_start);
+    let sent = since_start.as_ref().unwrap_or(&sums).iter().filter(|(_, totals)| totals.sent.count > 0);
+    let sent = Vec::from_iter(sent.map(|(name, _)| name));
+    let describe = |event: &str, active| ReplayedEvent::new(event, active, &sent, &configured);
+    let names = replay.events.iter().enumerate();
+    let replayed = names.map(|(at, event)| describe(event, node.workers.replay_names().is_active(at))).collect();
+    let names = replay.retain.iter();
+    let retained = names.map(|event| describe(event, node.workers.retained_names().floor(event).is_some())).collect();
+    let events = sums.into_iter().map(|(event, totals)| EventReport { event, totals }).collect();
+    Ok(EventsReport { seconds, events, missing_nodes, replayed, retained })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_close_name_is_a_misspelling() {
+        for (a, b) in [("siad", "said"), ("chatMessage", "chat message"), ("mesage", "message"), ("posts", "post")] {
+            assert!(is_misspelling(a, b), "{a}");
+        }
+        for (a, b) in [("said", "saved"), ("said", "hello"), ("a", "b"), ("user joined", "user left")] {
+            assert!(!is_misspelling(a, b), "{a}");
         }
     }
-    let events = sums.into_iter().map(|(event, totals)| EventReport { event, totals }).collect();
-    let names = node.settings().config.replay.events.clone().into_iter().enumerate();
-    let replayed = names.map(|(at, event)| ReplayedEvent { event, active: node.workers.replay_names().is_active(at) });
-    let names = node.settings().config.replay.retain.clone().into_iter();
-    let retained =
-        names.map(|event| ReplayedEvent { active: node.workers.retained_names().floor(&event).is_some(), event });
-    Ok(EventsReport { seconds, events, missing_nodes, replayed: replayed.collect(), retained: retained.collect() })
 }

@@ -24,7 +24,7 @@ const PROBE_PAUSE: Duration = Duration::from_millis(450);
 /// With this many probes under way, no further one is sent.
 const PROBES_MAX: usize = 4_096;
 /// A worker that is behind and has replied to no probe for this long is blocked, and not merely slow.
-const BLOCKED_AFTER: Duration = Duration::from_secs(4);
+pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(4);
 /// An event is slow if its handlers have run this long in one report, which covers about a second.
 const SLOW_EVENT_MIN: Duration = Duration::from_millis(200);
 const SLOW_EVENT_KEPT: Duration = Duration::from_secs(15);

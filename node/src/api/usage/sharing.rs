@@ -1,0 +1,95 @@
+//! What a node sends to its peers, so that they can report its clients and its traffic when it has gone.
+//!
+//! Invariant: a node sends nothing while neither its traffic nor the cluster changes.
+
+use std::time::Duration;
+
+use mesh::MemberState;
+use serde::{Deserialize, Serialize};
+
+use super::{PeerRequest, request_all};
+use crate::{
+    metrics::recent::{SAMPLE_SECONDS, Sample, Steps, Traffic},
+    runtime::{clock, time::next_tick},
+    state::{NodeState, departures::ClientCount, shutdown::Urgency, view::running_peers},
+};
+
+/// A node with more peers than this sends its updates less often than every second.
+const UPDATES_PER_SECOND: usize = 16;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Update {
+    #[serde(flatten)]
+    count: ClientCount,
+    /// The sender's latest intervals, oldest first. They overlap with those of its previous update.
+    #[serde(default)]
+    traffic: Vec<Traffic>,
+}
+
+pub(super) fn receive(node: &NodeState, Update { count, traffic }: &Update) {
+    let now_ms = clock::wall_ms();
+    if node.settings().config.has_application() {
+        node.departures.note_count(*count, now_ms);
+    }
+    node.metrics.recent.peers.record((count.ordinal, count.generation), traffic, now_ms / 1_000);
+}
+
+/// Notes which peers are alive at this Unix second.
+pub(super) fn review_peers(node: &NodeState, now: u64) {
+    let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return };
+    let alive = running_peers(&view, node.node).filter(|peer| peer.state != MemberState::Suspect);
+    node.metrics.recent.peers.review(alive.map(|peer| (peer.node.0, peer.generation)), now);
+}
+
+/// Sends updates, and one at once when the node begins to stop. Returns only if the node has no cluster.
+pub(super) async fn share(node: &NodeState) {
+    tokio::select! {
+        () = share_changes(node, false) => return,
+        () = node.shutdown.reaches(Urgency::Paced) => {}
+    }
+    share_changes(node, true).await;
+}
+
+async fn share_changes(node: &NodeState, is_stopping: bool) {
+    let Some(mesh) = &node.mesh else { return };
+    let mut confirmed = None;
+    loop {
+        let (clients, view) = (node.open_connections() as u64, mesh.view());
+        let count = ClientCount { ordinal: node.node.0, generation: node.generation, clients, is_stopping };
+        let pause = 1 + (view.members.len() / UPDATES_PER_SECOND) as u64;
+        let (traffic, latest) = latest_traffic(node, pause + 2 * SAMPLE_SECONDS, is_stopping);
+        let state = (count, view.version, latest);
+        if confirmed != Some(state) {
+            let (replies, _) = request_all::<()>(node, &PeerRequest::Clients(Update { count, traffic })).await;
+            confirmed = (replies.len() >= running_peers(&view, node.node).count()).then_some(state);
+        }
+        next_tick(Duration::from_secs(pause)).await;
+    }
+}
+
+/// The traffic of the last `seconds`, and a sample that changes whenever there is something new in it.
+fn latest_traffic(node: &NodeState, seconds: u64, is_stopping: bool) -> (Vec<Traffic>, Sample) {
+    // The peers count all clients of a stopping instance at its departure.
+    let hides_closes = is_stopping && node.settings().config.has_application();
+    let (mut all, mut latest) = (Vec::new(), None);
+    for (from, time) in Steps::last(seconds, clock::wall_ms()).intervals() {
+        let Some((start, end)) = node.metrics.recent.samples.around(from, time) else { break };
+        let start = if hides_closes { Sample { closed: end.closed, causes: end.causes, ..start } } else { start };
+        all.insert(0, Traffic::between(&start, &end, time));
+        latest.get_or_insert(Sample { time: 0, blocked_ms: 0, ..end });
+    }
+    (all, latest.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_is_a_count_for_a_node_of_0_7_0_and_the_reverse() {
+        let count = r#"{"ordinal":1,"generation":1799400000000,"clients":10,"is_stopping":false}"#;
+        let update = Update { traffic: vec![Traffic::default()], ..serde_json::from_str(count).unwrap() };
+        let read: ClientCount = serde_json::from_slice(&serde_json::to_vec(&update).unwrap()).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), count);
+    }
+}

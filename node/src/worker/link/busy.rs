@@ -1,0 +1,51 @@
+//! For how long a worker's event loop has been busy, as the worker reports it.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// A worker reports every second, unless it is idle.
+const REPORT_HOLDS: Duration = Duration::from_millis(2_500);
+
+/// The busy time in one report.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BusyTime {
+    pub(crate) busy_ms: u32,
+    pub(crate) elapsed_ms: u32,
+}
+
+impl BusyTime {
+    pub(crate) fn percent(self) -> u8 {
+        let percent = (u64::from(self.busy_ms) * 100).checked_div(self.elapsed_ms.into()).unwrap_or(0);
+        u8::try_from(percent.min(100)).unwrap_or(100)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Reports {
+    total: Duration,
+    last: BusyTime,
+    last_at: Instant,
+}
+
+/// The reports on one link. Its values are `None` until the worker has sent one.
+#[derive(Debug, Default)]
+pub(crate) struct Busy(Mutex<Option<Reports>>);
+
+impl Busy {
+    pub(crate) fn add(&self, last: BusyTime, now: Instant) {
+        let reports = &mut *self.0.lock();
+        let total = reports.map_or(Duration::ZERO, |it| it.total) + Duration::from_millis(last.busy_ms.into());
+        *reports = Some(Reports { total, last, last_at: now });
+    }
+
+    /// The busy time since the worker linked.
+    pub(crate) fn total(&self) -> Option<Duration> {
+        self.0.lock().map(|it| it.total)
+    }
+
+    /// The present utilization.
+    pub(crate) fn percent(&self, now: Instant) -> Option<u8> {
+        self.0.lock().map(|it| if now < it.last_at + REPORT_HOLDS { it.last.percent() } else { 0 })
+    }
+}
