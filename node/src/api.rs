@@ -1,8 +1,8 @@
 //! The admin port: the HTTP API for backends and operators, health probes, metrics and the console.
 //!
 //! `serve` accepts connections and `access` checks the API key. `routes` is the table of all endpoints, from which
-//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `edits`, `backup`, `tap`, `operations`
-//! and `rights`. They use the same operations as embedding programs, and reach higher layers through the traits in
+//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `edits`, `backup`, `tap`, `operations`,
+//! `status` and `rights`. They use the same operations as embedding programs, and reach higher layers through the traits in
 //! [`State`].
 //!
 //! Invariants:
@@ -36,6 +36,7 @@ mod routes;
 mod schemas;
 mod serve;
 mod sockets;
+pub(crate) mod status;
 mod tap;
 pub(crate) mod trace;
 pub(crate) mod usage;
@@ -80,6 +81,7 @@ use refusal::ApiError;
 pub(crate) use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
 use routes::CALLS;
 pub(crate) use serve::{Balancers, serve};
+use status::ProblemSampler;
 pub(crate) use tap::TAPS_MAX;
 pub(crate) use worker_port::{PeerProbe, WorkerPort};
 
@@ -128,7 +130,7 @@ fn router(state: State) -> Router {
         .route("/livez", get(live))
         .route("/readyz", get(ready))
         .route("/startupz", get(started))
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(metrics).layer(Extension(ProblemSampler::new())))
         .method_not_allowed_fallback(method_not_allowed)
         .merge(guarded)
         .with_state(state)
@@ -180,10 +182,15 @@ async fn started(Extract(state): Extract<Shared>) -> Response {
     probe(state.health.started())
 }
 
-async fn metrics(Extract(state): Extract<Shared>, headers: HeaderMap) -> Response {
+async fn metrics(
+    Extract(state): Extract<Shared>,
+    Extension(problems): Extension<ProblemSampler>,
+    headers: HeaderMap,
+) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let open_metrics = accepted.contains("application/openmetrics-text");
     let format = if open_metrics { Format::OpenMetrics } else { Format::Prometheus };
+    problems.sample(state.clone()).await;
     (state.refresh)();
     ([(header::CONTENT_TYPE, format.content_type())], state.metrics.render(format)).into_response()
 }

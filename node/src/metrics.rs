@@ -38,8 +38,8 @@ pub(crate) use histogram::{BOUNDS_MS, Counts, Durations, Sizes, Times};
 pub(crate) use label::{
     ApiResult, BridgeDrop, CauseClass, CloseReason, Credential, Direction, DropReason, Evicted, ForwardKind,
     ForwardResult, HandshakeError, Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal,
-    PacketType, Path, Purpose, Queue, RecoveryResult, RejectReason, RelayCause, ReloadResult, Replay, ReplayResult,
-    Sent, SlotRole, Source, StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook,
+    PacketType, Path, ProblemKind, Purpose, Queue, RecoveryResult, RejectReason, RelayCause, ReloadResult, Replay,
+    ReplayResult, Sent, SlotRole, Source, StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook,
     WebhookResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
 };
 
@@ -241,6 +241,7 @@ metrics! {
     slots_zone_unsafe: Gauge = "Slots in use and owned here that are not settled in three zones; 0 without a zone";
     api_requests: By<ApiResult, Counter> = "HTTP API requests, by result";
     api_key_reloads: By<ReloadResult, Counter> = "HTTP API key reloads, by result";
+    problems: By<ProblemKind, Gauge> = "Problems that `starling status` lists, without those that a peer counts itself";
     cluster_members: By<MemberState, Gauge> = "Members of the cluster as this node sees them";
     cluster_nodes_expected: Gauge = "Nodes that cluster.expected_nodes or the seeds lead this node to expect";
     cluster_nodes_missing: Gauge = "Expected nodes that are absent, and seeds that do not resolve";

@@ -1,5 +1,8 @@
 # Alerts. Each has a section in docs/how-to/runbook.md and two cases in k8s/components/podmonitor/alerts.test.yaml.
 #
+# The node decides what is a problem, and a rule on starling_problems only sets how long one may last. The other rules
+# watch rates, trends and limits, or what no single node can see.
+#
 # Sums are by namespace and starling_cluster, to keep clusters apart. Outside Kubernetes these labels are absent, and the
 # sums cover all nodes.
 apiVersion: monitoring.coreos.com/v1
@@ -33,32 +36,39 @@ spec:
             runbook: docs/how-to/runbook.md#starlingclustersplit
 
         - alert: StarlingSlotsAtRisk
-          # Clusters of one or two nodes are never safe, so they do not alert.
-          expr: |
-            sum by (namespace, starling_cluster) (starling_slots_single_copy) > 0
-            and count by (namespace, starling_cluster) (starling_build_info) >= 3
+          expr: max by (namespace, starling_cluster) (starling_problems{kind="single_copy"}) > 0
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $value }} slots have a single copy: do not restart any node"
+            summary: "slots have a single copy: do not restart any node"
             runbook: docs/how-to/runbook.md#starlingslotsatrisk
 
         - alert: StarlingNodesMissing
           # Includes nodes that are not ready because they wait for a majority.
-          expr: starling_cluster_nodes_missing > 0
+          expr: sum without (kind) (starling_problems{kind="nodes_missing"}) > 0
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers"
+            summary: "{{ $labels.instance }} cannot reach some of its peers"
             runbook: docs/how-to/runbook.md#starlingnodesmissing
 
         - alert: StarlingLinkDown
-          expr: sum without (state) (starling_mesh_links{state!="up"}) > 0
+          expr: sum without (kind) (starling_problems{kind="link_down"}) > 0
           for: 5m
           labels: {severity: warning}
           annotations:
             summary: "{{ $labels.instance }} has no link to {{ $value }} other nodes"
             runbook: docs/how-to/runbook.md#starlinglinkdown
+
+        - alert: StarlingDegraded
+          # The failures that have no alert of their own.
+          expr: |
+            max by (namespace, starling_cluster, kind) (starling_problems{kind=~"not_ready|node_down|node_silent|node_distant|workers_unlinked|split_keys|mixed_adapters|unsafe"}) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: "the cluster has the problem {{ $labels.kind }}: run starling status"
+            runbook: docs/how-to/runbook.md#starlingdegraded
 
         - alert: StarlingMessagesDropped
           # Excludes volatile messages, and messages dropped with a slow client's connection.
@@ -71,12 +81,20 @@ spec:
             runbook: docs/how-to/runbook.md#starlingmessagesdropped
 
         - alert: StarlingStoreClosed
-          expr: starling_store_open == 0
+          expr: sum without (kind) (starling_problems{kind="store_closed"}) > 0
           for: 1m
           labels: {severity: critical}
           annotations:
             summary: "{{ $labels.instance }} cannot write history"
             runbook: docs/how-to/runbook.md#starlingstoreclosed
+
+        - alert: StarlingEventsWithheld
+          expr: sum without (kind) (starling_problems{kind="events_withheld"}) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.instance }} withholds old events, because its disk may have missed an erasure"
+            runbook: docs/how-to/runbook.md#starlingeventswithheld
 
         - alert: StarlingStoreErrors
           expr: |
@@ -212,7 +230,7 @@ spec:
 
         - alert: StarlingDrainStuck
           # With these manifests, a drain takes about a minute and a half.
-          expr: starling_draining == 1
+          expr: sum without (kind) (starling_problems{kind="node_draining"}) > 0
           for: 5m
           labels: {severity: warning}
           annotations:
@@ -247,17 +265,21 @@ spec:
             runbook: docs/how-to/runbook.md#starlingconfigurationrefused
 
         - alert: StarlingNoWorker
-          # The metric is also 0 outside worker mode, so require that the cluster has had a worker or has needed one.
-          expr: |
-            starling_workers == 0 and on (namespace, starling_cluster) (
-              max_over_time(starling_workers[1d]) > 0
-              or increase(starling_worker_handshakes_total{result="no_worker"}[5m]) > 0
-            )
+          expr: sum without (kind) (starling_problems{kind="no_worker"}) > 0
           for: 1m
           labels: {severity: critical}
           annotations:
             summary: "{{ $labels.instance }} has no worker, so it refuses clients"
             runbook: docs/how-to/runbook.md#starlingnoworker
+
+        - alert: StarlingApplicationDown
+          # Long enough for a slow start.
+          expr: sum without (kind) (starling_problems{kind="application_down"}) > 0
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: "a process of the application on {{ $labels.instance }} keeps crashing, hangs or does not start"
+            runbook: docs/how-to/runbook.md#starlingapplicationdown
 
         - alert: StarlingWorkerSlow
           expr: increase(starling_worker_handshakes_total{result="unanswered"}[5m]) > 0
@@ -268,16 +290,16 @@ spec:
             runbook: docs/how-to/runbook.md#starlingworkerslow
 
         - alert: StarlingWorkerOverloaded
-          expr: starling_worker_wait_seconds > 1
+          expr: sum without (kind) (starling_problems{kind=~"worker_behind|worker_overloaded"}) > 0
           for: 2m
           labels: {severity: warning}
           annotations:
-            summary: "packets wait more than a second for {{ $labels.name }}; its slow event: {{ $labels.event }}"
+            summary: "packets wait more than a second for a worker of {{ $labels.instance }}"
             runbook: docs/how-to/runbook.md#starlingworkeroverloaded
 
         - alert: StarlingWorkerRefusesAll
           # The node compares each worker with the others, so the bad logins that any worker refuses do not count.
-          expr: starling_workers_refusing > 0
+          expr: sum without (kind) (starling_problems{kind="worker_refusing"}) > 0
           for: 2m
           labels: {severity: warning}
           annotations:
@@ -294,7 +316,7 @@ spec:
 
         - alert: StarlingWorkerCrashes
           # This also counts a crash that disconnects no client. Every node counts the same worker.
-          expr: max by (namespace, starling_cluster) (increase(starling_worker_crashes_total[15m])) > 0
+          expr: max by (namespace, starling_cluster) (starling_problems{kind="worker_crash"}) > 0
           labels: {severity: warning}
           annotations:
             summary: "a worker in {{ $labels.namespace }} has crashed, hangs or is unreachable"
@@ -324,8 +346,7 @@ spec:
             runbook: docs/how-to/runbook.md#starlingwebhookslost
 
         - alert: StarlingBridgeDown
-          # The metric is also 0 without a bridge, so require that it has been 1.
-          expr: starling_bridge_up == 0 and max_over_time(starling_bridge_up[1d]) == 1
+          expr: sum without (kind) (starling_problems{kind="bridge_down"}) > 0
           for: 2m
           labels: {severity: warning}
           annotations:

@@ -54,48 +54,41 @@ tests:
   - name: "StarlingSlotsAtRisk fires: slots have no second copy in a cluster of three"
     interval: 1m
     input_series:
-      - {series: 'starling_slots_single_copy{namespace="chat",instance="a"}', values: '0x20'}
-      - {series: 'starling_slots_single_copy{namespace="chat",instance="b"}', values: '7x20'}
-      - {series: 'starling_slots_single_copy{namespace="chat",instance="c"}', values: '0x20'}
-      - {series: 'starling_build_info{namespace="chat",instance="a",version="1"}', values: '1x30'}
-      - {series: 'starling_build_info{namespace="chat",instance="b",version="1"}', values: '1x30'}
-      - {series: 'starling_build_info{namespace="chat",instance="c",version="1"}', values: '1x30'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="single_copy"}', values: '1x20'}
+      - {series: 'starling_problems{namespace="chat",instance="b",kind="single_copy"}', values: '1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingSlotsAtRisk"}', value: 1}]}
 
-  - name: "StarlingSlotsAtRisk is quiet: a node alone has nobody to copy to"
+  - name: "StarlingSlotsAtRisk is quiet: the second copies are made at once"
     interval: 1m
     input_series:
-      - {series: 'starling_slots_single_copy{namespace="chat",instance="a"}', values: '7x20'}
-      - {series: 'starling_build_info{namespace="chat",instance="a",version="1"}', values: '1x30'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="single_copy"}', values: '0x8 1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingNodesMissing fires: a node finds none of its peers"
     interval: 1m
     input_series:
-      - {series: 'starling_cluster_nodes_missing{namespace="chat",instance="a"}', values: '2x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="nodes_missing"}', values: '0x2 1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingNodesMissing"}', value: 1}]}
 
   - name: "StarlingNodesMissing is quiet: a peer restarts"
     interval: 1m
     input_series:
-      - {series: 'starling_cluster_nodes_missing{namespace="chat",instance="a"}', values: '0x7 1x1 0x10'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="nodes_missing"}', values: '0x7 1x1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingLinkDown fires: a link is not made for long"
     interval: 1m
     input_series:
-      - {series: 'starling_mesh_links{namespace="chat",instance="a",state="up"}', values: '1x20'}
-      - {series: 'starling_mesh_links{namespace="chat",instance="a",state="connecting"}', values: '1x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="link_down"}', values: '0x2 1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingLinkDown"}', value: 1}]}
 
   - name: "StarlingLinkDown is quiet: a link was made anew"
     interval: 1m
     input_series:
-      - {series: 'starling_mesh_links{namespace="chat",instance="a",state="up"}', values: '2x20'}
-      - {series: 'starling_mesh_links{namespace="chat",instance="a",state="connecting"}', values: '0x7 1x1 0x10'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="link_down"}', values: '0x7 1x1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingMessagesDropped fires: a thread cannot take what it is given"
@@ -115,14 +108,14 @@ tests:
   - name: "StarlingStoreClosed fires: the store does not open"
     interval: 1m
     input_series:
-      - {series: 'starling_store_open{namespace="chat",instance="a"}', values: '1x3 0x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="store_closed"}', values: '0x2 1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingStoreClosed"}', value: 1}]}
 
   - name: "StarlingStoreClosed is quiet: the store was opened again"
     interval: 1m
     input_series:
-      - {series: 'starling_store_open{namespace="chat",instance="a"}', values: '1x8 0 1x5'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="store_closed"}', values: '0x8 1 0x5'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingStoreErrors fires: a write failed"
@@ -242,14 +235,14 @@ tests:
   - name: "StarlingDrainStuck fires: a node does not come to its end"
     interval: 1m
     input_series:
-      - {series: 'starling_draining{namespace="chat",instance="a"}', values: '0x2 1x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="node_draining"}', values: '0x2 1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingDrainStuck"}', value: 1}]}
 
   - name: "StarlingDrainStuck is quiet: a node stops as planned"
     interval: 1m
     input_series:
-      - {series: 'starling_draining{namespace="chat",instance="a"}', values: '0x7 1 1 _x10'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="node_draining"}', values: '0x7 1 1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingCertificateExpires fires: the certificate ends in ten days"
@@ -283,24 +276,14 @@ tests:
   - name: "StarlingNoWorker fires: the workers have not reached one node"
     interval: 1m
     input_series:
-      - {series: 'starling_workers{namespace="chat",instance="a"}', values: '2x20'}
-      - {series: 'starling_workers{namespace="chat",instance="b"}', values: '0x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="no_worker"}', values: '0x2 1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingNoWorker"}', value: 1}]}
 
-  - name: "StarlingNoWorker fires: clients arrive, and no worker has ever linked"
+  - name: "StarlingNoWorker is quiet: a worker restarts"
     interval: 1m
     input_series:
-      - {series: 'starling_workers{namespace="chat",instance="a"}', values: '0x20'}
-      - {series: 'starling_worker_handshakes_total{namespace="chat",instance="a",result="no_worker"}', values: '0+9x20'}
-    promql_expr_test:
-      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingNoWorker"}', value: 1}]}
-
-  - name: "StarlingNoWorker is quiet: a worker restarts, and another cluster uses no workers"
-    interval: 1m
-    input_series:
-      - {series: 'starling_workers{namespace="chat",instance="a"}', values: '1x8 0 1x10'}
-      - {series: 'starling_workers{namespace="rooms",instance="b"}', values: '0x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="no_worker"}', values: '0x8 1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingWorkerSlow fires: handshakes keep timing out"
@@ -320,28 +303,28 @@ tests:
   - name: "StarlingWorkerOverloaded fires: a process gets more events than it can handle"
     interval: 1m
     input_series:
-      - {series: 'starling_worker_wait_seconds{namespace="chat",instance="a",worker="w",name="chat",event="work"}', values: '_x5 2+14x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_behind"}', values: '0x6 1x2 0x10'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_overloaded"}', values: '0x9 1x10'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingWorkerOverloaded"}', value: 1}]}
 
   - name: "StarlingWorkerOverloaded is quiet: one long computation has ended"
     interval: 1m
     input_series:
-      - {series: 'starling_worker_wait_seconds{namespace="chat",instance="a",worker="w",name="chat"}', values: '0.002x8 40 0.002x10'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_overloaded"}', values: '0x8 1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingWorkerRefusesAll fires: a worker has lost its database"
     interval: 1m
     input_series:
-      - {series: 'starling_workers_refusing{namespace="chat",instance="a"}', values: '0x5 1x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_refusing"}', values: '0x2 1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingWorkerRefusesAll"}', value: 1}]}
 
-  - name: "StarlingWorkerRefusesAll is quiet: bad logins are refused, and a new worker needed a moment"
+  - name: "StarlingWorkerRefusesAll is quiet: a new worker needed a moment"
     interval: 1m
     input_series:
-      - {series: 'starling_workers_refusing{namespace="chat",instance="a"}', values: '0x9 1 0x10'}
-      - {series: 'starling_worker_handshakes_total{namespace="chat",instance="a",result="refused"}', values: '0+90x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_refusing"}', values: '0x9 1 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingWorkerLinksFail fires: a worker froze"
@@ -360,16 +343,15 @@ tests:
   - name: "StarlingWorkerCrashes fires: two nodes have lost the same worker"
     interval: 1m
     input_series:
-      - {series: 'starling_worker_crashes_total{namespace="chat",instance="a"}', values: '0x5 1x20'}
-      - {series: 'starling_worker_crashes_total{namespace="chat",instance="b"}', values: '0x5 1x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_crash"}', values: '0x7 1x4 0x5'}
+      - {series: 'starling_problems{namespace="chat",instance="b",kind="worker_crash"}', values: '0x7 1x4 0x5'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingWorkerCrashes"}', value: 1}]}
 
-  - name: "StarlingWorkerCrashes is quiet: a deploy has disconnected the clients, long after a crash"
+  - name: "StarlingWorkerCrashes is quiet: the crash is long past"
     interval: 1m
     input_series:
-      - {series: 'starling_worker_crashes_total{namespace="chat",instance="a"}', values: '1x25'}
-      - {series: 'starling_disconnects_total{namespace="chat",instance="a",cause="deploy"}', values: '0x5 900x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="worker_crash"}', values: '1x4 0x15'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingResumeFails fires: no worker came in time"
@@ -413,17 +395,56 @@ tests:
       - {series: 'starling_webhook_events_total{namespace="chat",instance="a",result="lost"}', values: '0x20'}
     promql_expr_test: *none_at_10m
 
-  - name: "StarlingBridgeDown fires: Redis is gone"
+  - name: "StarlingBridgeDown fires: Redis has never been reached"
     interval: 1m
     input_series:
-      - {series: 'starling_bridge_up{namespace="chat",instance="a"}', values: '1x5 0x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="bridge_down"}', values: '1x20'}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingBridgeDown"}', value: 1}]}
 
-  - name: "StarlingBridgeDown is quiet: there is no bridge"
+  - name: "StarlingBridgeDown is quiet: Redis restarts"
     interval: 1m
     input_series:
-      - {series: 'starling_bridge_up{namespace="chat",instance="a"}', values: '0x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="bridge_down"}', values: '0x9 1 0x10'}
+    promql_expr_test: *none_at_10m
+
+  - name: "StarlingApplicationDown fires: a process crashes at every start"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="application_down"}', values: '1x20'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingApplicationDown"}', value: 1}]}
+
+  - name: "StarlingApplicationDown is quiet: a process starts slowly"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="application_down"}', values: '0x7 1x2 0x10'}
+    promql_expr_test: *none_at_10m
+
+  - name: "StarlingEventsWithheld fires: an instance has started without its peers"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="events_withheld"}', values: '1x20'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingEventsWithheld"}', value: 1}]}
+
+  - name: "StarlingEventsWithheld is quiet: the peers start a little later"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="events_withheld"}', values: '0x7 1x2 0x10'}
+    promql_expr_test: *none_at_10m
+
+  - name: "StarlingDegraded fires: a step away from Redis was skipped"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="mixed_adapters"}', values: '1x20'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="StarlingDegraded"}', value: 1}]}
+
+  - name: "StarlingDegraded is quiet: the modes differ for a moment"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="mixed_adapters"}', values: '0x7 1x2 0x10'}
     promql_expr_test: *none_at_10m
 
   - name: "StarlingVersionsDiffer fires: an update stopped halfway"

@@ -1,4 +1,4 @@
-// The tables of nodes and workers, and the problems that they reveal.
+// The tables of nodes and workers.
 
 /** @import { Member, Replies, Worker } from "./replies" */
 import { byId, element } from "./dom.js";
@@ -6,18 +6,15 @@ import { bytes, duration, NONE, number } from "./format.js";
 import { Table } from "./table.js";
 
 /** @type {Record<string, string>} */
-const TONES = { alive: "good", active: "good", suspect: "warn", draining: "warn", stopping: "warn", slow: "warn", down: "bad", refusing: "bad" };
-
-/** From this wait on, a worker is listed among the problems. */
-const BEHIND_MS = 1000;
+const TONES = { alive: "good", active: "good", degraded: "warn", suspect: "warn", draining: "warn", stopping: "warn", slow: "warn", down: "bad", refusing: "bad" };
 
 /** @param {string} name */
 const state = (name) => element("span", `state ${TONES[name] ?? ""}`, name);
 
-/** @type {Table<Member & { link?: Replies["cluster"]["links"][number] }>} */
+/** @type {Table<Member & { hasFailure: boolean, link?: Replies["cluster"]["links"][number] }>} */
 const nodeTable = new Table("nodes", [
   { title: "Node", isText: true, cell: (it) => it.node },
-  { title: "State", isText: true, cell: (it) => state(it.left ? "left" : it.state) },
+  { title: "State", isText: true, cell: (it) => state(it.left ? "left" : it.state === "alive" && it.hasFailure ? "degraded" : it.state) },
   { title: "Clients", cell: (it) => (it.connections === null ? NONE : number(it.connections)) },
   { title: "Slots", hint: "The node's share of the rooms", cell: (it) => number(it.slots) },
   { title: "Memory", cell: ({ load }) => (load?.memory_bytes ? bytes(load.memory_bytes) : NONE) },
@@ -60,40 +57,20 @@ function mergeLinks({ nodes }) {
     worker.links += 1;
     worker.connections += link.connections;
     if (link.blocked_ms) worker.blocked_ms = Math.max(worker.blocked_ms ?? 0, link.blocked_ms);
-    if ((link.wait_ms ?? -1) > (worker.wait_ms ?? -1)) Object.assign(worker, { wait_ms: link.wait_ms, slow_event: link.slow_event });
+    if ((link.wait_ms ?? -1) > (worker.wait_ms ?? -1)) worker.wait_ms = link.wait_ms;
     if (link.refusing || link.state !== "active") worker.state = link.refusing ? "refusing" : link.state;
   }
   return [...workers.values()];
 }
 
-/** @param {Worker} worker */
-function describeWait({ name, wait_ms: ms = 0, slow_event: event }) {
-  const cause = event === undefined ? "" : `, which spends most time on the event ${JSON.stringify(event)}`;
-  return ms < BEHIND_MS ? [] : `Packets wait ${duration(ms)} for the worker ${name}${cause}.`;
-}
-
-/**
- * Returns one sentence for each problem.
- * @param {Replies["cluster"]} cluster
- * @param {Replies["workers"]} linked
- */
-export function showCluster({ members, links, silent, safe_to_lose_one: isSafe, unsafe_because: why }, linked) {
+/** @param {Replies["status"]} status */
+export function showCluster({ cluster, workers: linked, problems }) {
+  const { members, links, safe_to_lose_one: isSafe, unsafe_because: why } = cluster;
   const workers = mergeLinks(linked);
-  nodeTable.show(members.map((member) => ({ ...member, link: links.find(({ node }) => node === member.node) })));
+  const failed = new Set(problems.filter(({ severity }) => severity === "failure").map(({ node }) => node));
+  nodeTable.show(members.map((member) => ({ ...member, hasFailure: failed.has(member.node), link: links.find(({ node }) => node === member.node) })));
   workerTable.show(workers, "No worker is linked.");
   byId("worker-part").hidden = !linked.enabled;
   const textContent = isSafe ? "Safe to lose a node" : "Not safe to lose a node";
   Object.assign(byId("safety"), { textContent, title: why ?? "", hidden: members.length === 1 });
-  const unserved = linked.nodes.filter((node) => node.workers.every(({ state }) => ["stopping", "job"].includes(state)));
-  return [
-    ...members.filter(({ state, left }) => state !== "alive" && !left).map(({ node, state }) => `${node} is ${state}.`),
-    ...links.filter(({ state }) => state !== "up").map(({ node, state }) => `The link to ${node} is ${state}.`),
-    ...silent.map((node) => `${node} did not reply.`),
-    ...unserved.map(({ node }) => `${node} has no worker, so new clients wait.`),
-    ...linked.nodes.flatMap(({ node, waiting }) => (waiting ? `${node} admits no clients: ${waiting}.` : [])),
-    ...workers.filter(({ state }) => state === "refusing").map(({ name }) => `The worker ${name} refuses every new client.`),
-    ...workers.filter(({ state }) => state === "slow").map(({ name }) => `The worker ${name} is blocked or overloaded.`),
-    ...workers.flatMap(describeWait),
-    ...linked.nodes.flatMap(({ node, unbalanced }) => (unbalanced ? `${node} ${unbalanced}.` : [])),
-  ];
 }

@@ -8,7 +8,8 @@ import { showCluster } from "./cluster.js";
 import { latestOfEach, showMatches, showTimeline } from "./connections.js";
 import { byId, control, element, update } from "./dom.js";
 import { showEvents } from "./events.js";
-import { loadProblems, showUnhandled } from "./faults.js";
+import { showUnhandled } from "./faults.js";
+import { summarize } from "./problems.js";
 import { currentSearch, fragment, parameters, route, showSearch } from "./search.js";
 
 /** @typedef {{ missing: string[], show: (hasWorkers: boolean) => void }} Loaded */
@@ -82,27 +83,25 @@ function requestKey({ message }) {
 async function refresh() {
   clearTimeout(timer);
   const [own, view] = [++refreshes, route().has("search") ? "connections" : "overview"];
-  const loading = Promise.all([view === "overview" ? loadOverview() : loadConnections(), loadProblems()]);
+  const loading = view === "overview" ? loadOverview() : loadConnections();
   // A node that waits for its peers reports the cluster, and refuses the other calls.
-  const [status, loaded] = await Promise.allSettled([Promise.all([get("cluster"), get("workers")]), loading]);
+  const [status, loaded] = await Promise.allSettled([get("status"), loading]);
   if (own !== refreshes) return;
   if (status.status === "rejected" && status.reason instanceof KeyError) return requestKey(status.reason);
   if (!isPaused && !document.hidden) timer = setTimeout(refresh, REFRESH_MS);
   if (status.status === "rejected") return showVerdict("Offline", "bad", [status.reason.message]);
   showView(view);
-  const [cluster, workers] = status.value;
-  const problems = showCluster(cluster, workers);
+  showCluster(status.value);
+  const { verdict, tone, sentences } = summarize(status.value);
   if (loaded.status === "rejected") {
-    problems.push(loaded.reason.message);
+    sentences.push(loaded.reason.message);
   } else {
-    const [{ show, missing }, faults] = loaded.value;
-    problems.push(...faults);
-    show(workers.enabled);
-    if (missing.length > 0) problems.push(`This page lacks the data of ${missing.join(", ")}.`);
+    const { show, missing } = loaded.value;
+    show(status.value.workers.enabled);
+    if (missing.length > 0) sentences.push(`This page lacks the data of ${missing.join(", ")}.`);
   }
-  if (problems.length > 0) showVerdict("Degraded", "warn", problems);
-  else if (isPaused) showVerdict("Paused", "");
-  else showVerdict("Healthy", "good");
+  if (isPaused && sentences.length === 0) showVerdict("Paused", "");
+  else showVerdict(verdict, tone, sentences);
 }
 
 async function navigate() {

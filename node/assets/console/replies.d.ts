@@ -58,7 +58,13 @@ export interface Worker {
   refusing?: number;
   blocked_ms?: number;
   wait_ms?: number;
-  slow_event?: string;
+}
+
+export interface Problem {
+  severity: "failure" | "warning";
+  node: string | null;
+  text: string;
+  time?: number;
 }
 
 export interface Entry {
@@ -80,11 +86,11 @@ export interface Replies {
   activity: { step_seconds: number; points: Point[]; cause_titles: Record<string, string>; missing_nodes: string[] };
   events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: StoredName[]; retained?: StoredName[] };
   trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
-  workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string; unbalanced?: string }[] };
+  status: { healthy: boolean; problems: Problem[]; cluster: Replies["cluster"]; workers: Replies["workers"] };
+  workers: { enabled: boolean; nodes: { node: string; workers: Worker[] }[] };
   cluster: {
     members: Member[];
     links: { node: string; state: string; rtt_us: number }[];
-    silent: string[];
     safe_to_lose_one: boolean;
     unsafe_because: string | null;
   };

@@ -176,11 +176,6 @@ impl MemberReport {
     pub(crate) fn condition(&self) -> &'static str {
         if self.left { "left" } else { self.state.as_str() }
     }
-
-    /// Whether the member is alive or left on purpose, and so needs no attention.
-    pub(crate) fn is_healthy(&self) -> bool {
-        self.state == MemberState::Alive || self.left
-    }
 }
 
 impl ClusterReport {
@@ -191,11 +186,6 @@ impl ClusterReport {
         self.unsafe_because = self.risk();
         self.safe_to_lose_one = self.unsafe_because.is_none();
         self
-    }
-
-    /// Whether the cluster is large enough to survive the loss of a node, counting members that left on purpose.
-    pub(crate) fn could_lose_one(&self) -> bool {
-        self.copies >= 2 && self.members.iter().filter(|member| member.is_healthy()).count() >= 3
     }
 
     fn open(&self) -> impl Iterator<Item = OpenReport> {
@@ -229,7 +219,7 @@ impl ClusterReport {
         }
     }
 
-    fn is_alive(&self, node: &str) -> bool {
+    pub(super) fn is_alive(&self, node: &str) -> bool {
         self.members.iter().any(|member| member.node == node && member.state == MemberState::Alive)
     }
 }

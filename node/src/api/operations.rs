@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterReport, Condition, RebalanceReport, RebalanceRequest, access::Caller, refusal::ApiError,
+    ClusterReport, Condition, RebalanceReport, RebalanceRequest, State, access::Caller, refusal::ApiError,
     relays::RelayReport, zones::Survey,
 };
 
@@ -15,10 +15,14 @@ pub(super) struct Nothing {}
 
 /// `GET /api/cluster`
 pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, ApiError> {
-    let node = &caller.state.context;
+    Ok(cluster_report(&caller.state).await)
+}
+
+pub(super) async fn cluster_report(state: &State) -> ClusterReport {
+    let node = &state.context;
     let (report, survey, relays) =
-        tokio::join!(caller.state.cluster.cluster(), Survey::take(node), RelayReport::of_cluster(node));
-    Ok(ClusterReport { zones: survey.report(&report), relays, ..report })
+        tokio::join!(state.cluster.cluster(), Survey::take(node), RelayReport::of_cluster(node));
+    ClusterReport { zones: survey.report(&report), relays, ..report }
 }
 
 /// The response of `POST /api/cluster/bootstrap`.

@@ -30,6 +30,7 @@ const FILES: &[(&str, &str, &str)] = &[
     own!("faults.js", SCRIPT),
     own!("format.js", SCRIPT),
     own!("main.js", SCRIPT),
+    own!("problems.js", SCRIPT),
     own!("search.js", SCRIPT),
     own!("table.js", SCRIPT),
 ];

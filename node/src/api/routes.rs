@@ -30,7 +30,7 @@ use super::{
     response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
-    sockets, tap, trace, usage, users, workers,
+    sockets, status, tap, trace, usage, users, workers,
 };
 use crate::{
     config::{Role, nearest},
@@ -43,7 +43,7 @@ use crate::{
 const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The calls that need no shard, and so work while the node waits for its peers.
-const SERVED_WHILE_WAITING: [&str; 5] = ["cluster", "bootstrap", "workers", "draining", "drain"];
+const SERVED_WHILE_WAITING: [&str; 6] = ["status", "cluster", "bootstrap", "workers", "draining", "drain"];
 
 /// The calls that the key of a worker may make too. Emitters use them.
 const OPEN_TO_WORKERS: [&str; 2] = ["count", "users"];
@@ -120,6 +120,7 @@ calls! {
     GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Streams a room's events live, as one line of JSON per event.";
     GET "/api/trace" "trace" Read trace::trace: "Lists the recent connects, refusals, upgrades, moves and closes on all nodes.";
     GET "/api/trace/follow" "follow" Read trace::follow: "Streams what happens to connections live, as one line of JSON per entry.";
+    GET "/api/status" "status" Read status::status: "Lists the problems of the cluster, with its nodes and workers.";
     GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
     POST "/api/cluster/bootstrap" "bootstrap" Admin operations::bootstrap:
         "Makes a node that waits for its peers serve without them, and show the old events that it withholds.";

@@ -23,7 +23,7 @@ use mesh::{
 use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
-    api::{relays, trace, usage, zones},
+    api::{relays, status, trace, usage, zones},
     auth::Revoked,
     cluster::{
         changes, key, load, node_stats,
@@ -185,6 +185,7 @@ impl Peers {
                     baseline::KIND => baseline::reply(&self.context),
                     distance::KIND => distance::reply(&self.context),
                     relays::KIND => Some(relays::reply(&self.context)),
+                    status::facts::KIND => Some(status::facts::reply(&self.context)),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     withheld::KIND => self.context.withheld.reply(update),

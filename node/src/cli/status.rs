@@ -1,113 +1,69 @@
 //! `starling status`: prints the cluster's health. Its exit code makes it usable as a check.
 //!
-//! Healthy means that the contacted node is ready and misses no expected node, that every member and link it knows is
-//! up or has left gracefully, and that a cluster large enough to survive the loss of a node can currently do so. Any
-//! other result comes with its reasons.
+//! Invariant: the node lists the problems, and this command only shows them.
 
 use std::fmt::Write;
 
-use super::admin_client::{self, AdminArgs, AdminError};
-use super::{Exit, print_line, workers};
-use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
+use http::StatusCode;
 
-/// Fetches the state of the cluster and of its workers, with the problems of both.
-pub(super) fn examine(node: &AdminArgs) -> Result<(ClusterReport, Option<workers::Summary>, Vec<String>), AdminError> {
-    let (ready, status) = fetch(node)?;
-    let workers = workers::fetch(node);
-    let mut complaints = problems(&ready, &status);
-    complaints.extend(workers.iter().flat_map(workers::Summary::problems));
-    Ok((status, workers, complaints))
-}
+use super::admin_client::{self, AdminArgs, AdminError};
+use super::{Exit, print_line, workers::Summary};
+use crate::{
+    api::{
+        ClusterReport, MemberReport, OpenReport,
+        status::{StatusReport, facts::Facts, problems::Problem},
+    },
+    logging::terminal::printable,
+    runtime::clock,
+};
 
 pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
-    let (status, workers, complaints) = examine(node)?;
+    let status = fetch(node)?;
+    let (StatusReport { healthy, problems, cluster, .. }, workers) = (&status, Summary::of(&status));
     if node.json {
-        let healthy = complaints.is_empty();
-        let mut json = serde_json::json!({ "healthy": healthy, "complaints": complaints, "cluster": status });
+        let mut json = serde_json::json!({
+            "healthy": healthy, "complaints": status.failures(), "problems": problems, "cluster": cluster,
+        });
         if let Some(workers) = workers {
             json["workers"] = serde_json::json!(workers);
         }
         print_line(json);
     } else {
-        if let Some(workers) = workers {
-            print_line(format_args!("{}\n", workers.lines().join("\n")));
+        for lines in [workers.map(|it| it.lines()).unwrap_or_default(), cluster.relays.lines()] {
+            if !lines.is_empty() {
+                print_line(format_args!("{}\n", lines.join("\n")));
+            }
         }
-        if let relays @ [_, ..] = &status.relays.lines()[..] {
-            print_line(format_args!("{}\n", relays.join("\n")));
+        print_line(table(cluster).trim_end());
+        for warning in status.warnings() {
+            print_line(format_args!("warning: {}", describe(warning)));
         }
-        print_line(table(&status, &complaints).trim_end());
+        let failures = printable(status.failures().join("; "));
+        print_line(if *healthy { "HEALTHY".to_owned() } else { format!("DEGRADED: {failures}") });
     }
-    Ok(if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy })
+    Ok(if *healthy { Exit::Ok } else { Exit::Unhealthy })
 }
 
-/// The result of a node's readiness probe.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Readiness {
-    ready: bool,
-    /// Why the node waits for peers, or which nodes it misses.
-    peers: Option<String>,
-    /// What is wrong with the application of `starling start`.
-    application: Option<String>,
-    /// Why the bridge has no connection to Redis.
-    bridge: Option<String>,
-    /// Why old events are withheld.
-    history: Option<String>,
-}
-
-impl Readiness {
-    /// A ready node that misses no peer.
-    #[cfg(test)]
-    pub(super) const READY: Readiness =
-        Readiness { ready: true, peers: None, application: None, bridge: None, history: None };
-}
-
-/// Fetches the node's readiness and its view of the cluster.
-pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterReport), AdminError> {
-    let response = admin_client::get_without_key(node.address()?, "/readyz")?;
-    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    let checks = body["checks"].as_array().into_iter().flatten();
-    let why = |name: &str| Some(checks.clone().find(|check| check["name"] == name)?["why"].as_str()?.to_owned());
-    let (peers, application) = (why("joined").or_else(|| why("peers")), why("application"));
-    Ok((
-        Readiness {
-            ready: response.status.is_success(),
-            peers,
-            application,
-            bridge: why("bridge"),
-            history: why("history"),
-        },
-        admin_client::get(node, "/api/cluster")?,
-    ))
-}
-
-/// Lists the cluster's problems, one sentence each.
-pub(super) fn problems(readiness: &Readiness, report: &ClusterReport) -> Vec<String> {
-    let mut problems = Vec::new();
-    if !readiness.ready {
-        problems.push("the asked node is not ready".to_owned());
+/// Fetches the problems of the cluster, with its nodes and workers.
+pub(super) fn fetch(node: &AdminArgs) -> Result<StatusReport, AdminError> {
+    match admin_client::get(node, "/api/status") {
+        // During an upgrade, this command meets nodes of 0.7.0.
+        Err(AdminError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
+            let readiness = serde_json::from_slice(&admin_client::get_without_key(node.address()?, "/readyz")?.body)?;
+            let cluster = admin_client::get(node, "/api/cluster")?;
+            Ok(StatusReport::of(Facts::of_probe(readiness, cluster, admin_client::get(node, "/api/workers")?)))
+        }
+        result => result,
     }
-    problems.extend(readiness.peers.iter().chain(&readiness.application).chain(&readiness.history).cloned());
-    problems.extend(readiness.bridge.iter().map(|why| format!("the bridge has no connection to Redis: {why}")));
-    for member in report.members.iter().filter(|member| !member.is_healthy()) {
-        problems.push(format!("{} is {}", member.node, member.state.as_str()));
-    }
-    for link in report.links.iter().filter(|link| link.state != LinkState::Up) {
-        problems.push(format!("the link to {} is {}", link.node, link.state.as_str()));
-    }
-    problems.extend(report.silent.iter().map(|node| format!("{node} did not answer")));
-    // A cluster of one or two nodes can never lose a node safely, so that is not reported. A three-node cluster with
-    // one node missing is reported, because a rolling restart must then pause.
-    if let (true, Some(why)) = (problems.is_empty() && report.could_lose_one(), &report.unsafe_because) {
-        problems.push(format!("not safe to lose a node: {why}"));
-    }
-    problems
 }
 
-fn verdict(problems: &[String]) -> String {
-    if problems.is_empty() { "HEALTHY".to_owned() } else { format!("DEGRADED: {}", problems.join("; ")) }
+/// A problem's sentence for a terminal, with its age if it has one.
+pub(super) fn describe(Problem { text, time, .. }: &Problem) -> String {
+    let age = time.map(|time| format!(" ({} s ago)", clock::wall_ms().saturating_sub(time) / 1_000));
+    format!("{}{}", printable(text), age.unwrap_or_default())
 }
 
-fn table(report: &ClusterReport, problems: &[String]) -> String {
+fn table(report: &ClusterReport) -> String {
     let mut out = String::new();
     let widest = |cell: fn(&MemberReport) -> usize| report.members.iter().map(cell).max().unwrap_or(0);
     let (name, place) = (widest(|m| m.node.len()).max(4), widest(|m| address(m).len()).max(7));
@@ -152,7 +108,6 @@ fn table(report: &ClusterReport, problems: &[String]) -> String {
         Some(why) => format!("no: {why}"),
     };
     let _ = writeln!(out, "safe to lose a node: {safe}");
-    let _ = writeln!(out, "{}", verdict(problems));
     out
 }
 
@@ -163,7 +118,7 @@ fn address(member: &MemberReport) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{LinkReport, MemberState};
+    use crate::api::{LinkReport, LinkState, MemberState};
 
     fn member(node: &str, ordinal: u16, state: MemberState) -> MemberReport {
         MemberReport {
@@ -186,74 +141,28 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_node_with_healthy_members_and_links_is_healthy() {
-        assert_eq!(problems(&Readiness::READY, &two()), Vec::<String>::new());
-        assert!(table(&two(), &[]).ends_with("HEALTHY\n"));
-    }
-
-    #[test]
-    fn a_cluster_of_three_is_healthy_only_while_it_can_lose_a_node() {
+    fn the_table_states_whether_a_node_can_be_lost() {
         let mut report = two();
         report.members.push(member("node-2", 2, MemberState::Alive));
-        report.copies = 2;
-        report.members[0].open = Some(OpenReport::default());
-        assert_eq!(
-            problems(&Readiness::READY, &report.clone().summarize()),
-            ["not safe to lose a node: replicas of 2 slots are still being filled"]
-        );
         report.members.iter_mut().for_each(|member| member.open = Some(OpenReport::default()));
-        let safe = report.clone().summarize();
-        assert_eq!(problems(&Readiness::READY, &safe), Vec::<String>::new());
-        assert!(table(&safe, &[]).contains("safe to lose a node: yes\n"));
-        report.members.truncate(2);
-        let two = report.summarize();
-        assert_eq!(problems(&Readiness::READY, &two), Vec::<String>::new());
-        assert!(
-            table(&two, &[]).contains("safe to lose a node: no: that needs three live nodes, and the cluster has 2\n")
-        );
+        assert!(table(&report.clone().summarize()).ends_with("safe to lose a node: yes\n"));
+        report.members[2] = MemberReport { left: true, ..member("node-2", 2, MemberState::Down) };
+        let table = table(&report.summarize());
+        assert!(table.contains("node-2  left  "), "{table}");
+        assert!(table.ends_with("safe to lose a node: no: that needs three live nodes, and the cluster has 2\n"));
     }
 
     #[test]
-    fn a_node_that_left_is_listed_but_only_a_failed_node_is_a_problem() {
-        let mut report = two();
-        report.members.push(MemberReport { left: true, ..member("node-2", 2, MemberState::Down) });
-        report.members.push(member("node-3", 3, MemberState::Down));
-        assert_eq!(problems(&Readiness::READY, &report), ["node-3 is down"]);
-        assert!(table(&report, &[]).contains("node-2  left  "));
-    }
-
-    #[test]
-    fn nodes_may_leave_as_long_as_the_others_are_safe() {
-        let of = |alive: u16| {
-            let well = |ordinal| MemberReport {
-                open: Some(OpenReport::default()),
-                ..member("a", ordinal, MemberState::Alive)
-            };
-            let left = MemberReport { left: true, open: None, ..member("b", alive, MemberState::Down) };
-            let members = (0..alive).map(well).chain([left]).collect();
-            problems(&Readiness::READY, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.summarize())
-        };
-        assert_eq!(of(3), Vec::<String>::new());
-        assert_eq!(of(2), ["not safe to lose a node: that needs three live nodes, and the cluster has 2"]);
-    }
-
-    #[test]
-    fn every_problem_is_reported() {
+    fn unknown_values_are_question_marks() {
         let mut report = two();
         report.members[1].state = MemberState::Suspect;
         report.members[1].connections = None;
         report.members[1].open = None;
         report.links[0].state = LinkState::Down;
-        report.silent = vec!["node-1".to_owned()];
-        let complaints = problems(&Readiness::default(), &report);
-        let expected =
-            ["the asked node is not ready", "node-1 is suspect", "the link to node-1 is down", "node-1 did not answer"];
-        assert_eq!(complaints, expected);
-        let table = table(&report, &complaints);
+        let table = table(&report);
         let row = "node-1  suspect   0.1.0    10.0.0.1:3002              1            ?   1365      ?        ?        ?        ?  down 210 us";
         assert!(table.contains(row), "{table}");
         assert!(table.contains("7   1365      3        2        1        4  -\n"), "{table}");
-        assert!(table.contains("DEGRADED: the asked node is not ready; node-1 is suspect"), "{table}");
     }
 
     #[test]

@@ -87,7 +87,8 @@ fn print(arguments: &TopArgs, first: &Sample) -> Result<Exit, AdminError> {
         print_line(serde_json::json!(dashboard));
         return Ok(Exit::Ok);
     }
-    let rows = dashboard.nodes.len() + dashboard.worker_lines().len() + dashboard.events.len() + 2;
+    let rows =
+        dashboard.nodes.len() + dashboard.worker_lines().len() + dashboard.events.len() + dashboard.problems.len() + 2;
     let height = PRINTED.1.max(u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(12));
     let mut buffer = Buffer::empty(Rect::new(0, 0, PRINTED.0, height));
     Screen { dashboard: &dashboard, keys: None }.render(buffer.area, &mut buffer);
@@ -162,16 +163,15 @@ impl Controls {
 
 /// Fetches one sample from the node. Reuses the rooms of `last` while they are fresh.
 fn fetch_sample(arguments: &TopArgs, last: Option<&Sample>) -> Result<Sample, AdminError> {
-    let (ready, report) = status::fetch(&arguments.ask)?;
+    let status = status::fetch(&arguments.ask)?;
     let at = clock::now();
     let is_fresh = |sample: &&Sample| at.saturating_duration_since(sample.rooms_at) < ROOMS_EVERY;
     let (rooms, rooms_at) = match last.filter(is_fresh) {
         Some(last) => (last.rooms.clone(), last.rooms_at),
         None => (rooms(arguments)?, at),
     };
-    let workers = super::workers::fetch(&arguments.ask);
     let events = admin_client::get(&arguments.ask, "/api/events").ok();
-    Ok(Sample { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at, events, workers })
+    Ok(Sample { at, status, namespace: arguments.namespace.clone(), rooms, rooms_at, events })
 }
 
 /// Fetches the first thousand rooms by name, with their member counts.

@@ -44,6 +44,7 @@ macro_rules! label {
 mod causes;
 mod cluster;
 mod memory;
+mod problems;
 mod relays;
 mod upstream;
 mod workers;
@@ -51,6 +52,7 @@ mod workers;
 pub(crate) use causes::CauseClass;
 pub(crate) use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
 pub(crate) use memory::Evicted;
+pub(crate) use problems::ProblemKind;
 pub(crate) use relays::RelayCause;
 pub(crate) use upstream::UpstreamResult;
 pub(crate) use workers::{

@@ -26,6 +26,8 @@ use crate::config::NodeConfig;
 #[derive(Default)]
 pub(crate) struct Application {
     early_pages: Mutex<Vec<Weak<EarlyPages>>>,
+    /// The paths of further Socket.IO servers.
+    further_servers: Mutex<Vec<Weak<str>>>,
     ports: ApplicationPorts,
     certificates: OwnCertificates,
     sharing: Sharing,
@@ -50,6 +52,17 @@ impl Application {
     /// The oldest such server, so that one process gets all steps of a setup.
     pub(crate) fn early_pages(&self) -> Option<Arc<EarlyPages>> {
         self.early_pages.lock().iter().find_map(Weak::upgrade)
+    }
+
+    /// Records a Socket.IO server that stays a stock server, for as long as the caller keeps its path.
+    pub(crate) fn add_further_server(&self, path: &Arc<str>) {
+        let mut all = self.further_servers.lock();
+        all.retain(|path| path.strong_count() > 0);
+        all.push(Arc::downgrade(path));
+    }
+
+    pub(crate) fn further_servers(&self) -> BTreeSet<String> {
+        self.further_servers.lock().iter().filter_map(Weak::upgrade).map(|path| path.to_string()).collect()
     }
 
     pub(crate) fn has_worker(&self) -> bool {

@@ -16,7 +16,7 @@ use std::sync::{
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A thread that has sent no heartbeat for this long counts as stuck.
 pub(crate) const HEARTBEAT_MAX: Duration = Duration::from_secs(15);
@@ -75,7 +75,7 @@ pub(crate) struct Health {
 }
 
 /// The response to a probe.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// Whether all required checks passed.
     pub(crate) ok: bool,
@@ -84,7 +84,7 @@ pub(crate) struct Report {
 }
 
 /// One named check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Check {
     /// The name of the check.
     pub(crate) name: String,

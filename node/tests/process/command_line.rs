@@ -261,8 +261,12 @@ fn admin(responses: &'static [&'static str]) -> (String, thread::JoinHandle<Vec<
     (url, requests)
 }
 
-const READY: &str = "HTTP/1.0 200 OK\r\n\r\n{}";
-const NOT_READY: &str = "HTTP/1.0 503 Service Unavailable\r\n\r\n{}";
+const READY: &str = "HTTP/1.0 200 OK\r\n\r\n{\"ok\":true,\"checks\":[]}";
+const NOT_READY: &str =
+    "HTTP/1.0 503 Service Unavailable\r\n\r\n{\"ok\":false,\"checks\":[{\"name\":\"listening\",\"ok\":false}]}";
+/// The response of a node of 0.7.0 to `GET /api/status`.
+const NO_SUCH_CALL: &str = "HTTP/1.0 404 Not Found\r\n\r\n{\"code\":\"not_found\",\"message\":\"no such call\"}";
+const NO_WORKERS: &str = "HTTP/1.0 200 OK\r\n\r\n{\"enabled\":false,\"nodes\":[]}";
 const FORBIDDEN: &str = "HTTP/1.0 403 Forbidden\r\n\r\n{\"code\":\"forbidden\",\"message\":\"no\"}";
 const CLUSTER: &str = "HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{\"members\":[{\"node\":\"gw-0\",\
                        \"ordinal\":0,\"generation\":1,\"state\":\"alive\",\"connections\":3,\"slots\":4096}],\"links\":[],\
@@ -271,10 +275,10 @@ const CLUSTER: &str = "HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n
 #[test]
 fn the_exit_code_of_status_depends_on_the_responses() {
     let cases: [(&'static [&'static str], i32); 5] = [
-        (&[READY, CLUSTER], 0),
-        (&[NOT_READY, CLUSTER], 4),
-        (&[READY, FORBIDDEN], 1),
-        (&[READY, "HTTP/1.0 200 OK\r\n\r\nhello"], 1),
+        (&[NO_SUCH_CALL, READY, CLUSTER, NO_WORKERS], 0),
+        (&[NO_SUCH_CALL, NOT_READY, CLUSTER, NO_WORKERS], 4),
+        (&[FORBIDDEN], 1),
+        (&["HTTP/1.0 200 OK\r\n\r\nhello"], 1),
         (&["SSH-2.0-OpenSSH\r\n"], 3),
     ];
     for (responses, expected) in cases {
@@ -288,13 +292,15 @@ fn the_exit_code_of_status_depends_on_the_responses() {
 
 #[test]
 fn status_as_json_carries_the_verdict_and_the_cluster() {
-    let (url, requests) = admin(&[NOT_READY, CLUSTER]);
+    let (url, requests) = admin(&[NO_SUCH_CALL, NOT_READY, CLUSTER, NO_WORKERS]);
     let (code, out, _) = run(&["status", "--json", "--admin", &url]);
     let response: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &response["healthy"]), (4, &serde_json::json!(false)));
-    assert_eq!(response["complaints"][0], "the asked node is not ready");
+    assert_eq!(response["complaints"][0], "gw-0 is not ready: it fails the check `listening`");
+    assert_eq!(response["problems"][0]["kind"], "not_ready");
     assert_eq!(response["cluster"]["members"][0]["slots"], 4096);
-    assert_eq!(requests.join().unwrap(), ["GET /readyz HTTP/1.1", "GET /api/cluster HTTP/1.1"]);
+    let paths = ["/api/status", "/readyz", "/api/cluster", "/api/workers"];
+    assert_eq!(requests.join().unwrap(), paths.map(|path| format!("GET {path} HTTP/1.1")));
 }
 
 #[test]

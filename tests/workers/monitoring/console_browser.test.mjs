@@ -127,7 +127,7 @@ test("under starling start it shows a slow handler, a deploy, a timeline and a c
   await page.waitForSelector('#events tr:has-text("open") >> text=failed: 1');
   await page.waitForSelector('[aria-label="Disconnects"] >> text=Worker crashed');
   await page.waitForSelector("#workers >> text=active");
-  assert.equal(await page.textContent("#verdict"), "Degraded");
+  await page.waitForSelector("#verdict >> text=/^Healthy, \\d warning/");
   await assertLegible(page);
 
   const { page: foreign } = await open(context, app.url);

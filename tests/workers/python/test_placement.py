@@ -94,6 +94,8 @@ async def test_one_of_two_servers_is_the_worker_if_the_other_has_a_queue(clients
     with instance(tmp_path, f"python {script}", QUEUES=queues, **cluster()) as service:
         await service.links()
         assert f"server at /{chosen}." in service.log() and "sticky sessions" in service.log()
+        other = "games" if chosen == "news" else "news"
+        assert f"the further Socket.IO server at /{other} " in await service.command("top", "--json")
         for path in ("news", "games"):
             client = await clients.connect(service.url, socketio_path=path)
             assert await client.call("path", timeout=TIMEOUT) == path

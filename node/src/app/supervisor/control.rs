@@ -240,6 +240,7 @@ impl Control {
             Action::Inspector(is_open) => site.set_inspector(is_open.then(|| node.application.open_inspector())),
             Action::Variables(names) => env_files::check_loaded(node, members, &names)?,
             Action::Objection(reason) => objections::raise(node, members, &reason)?,
+            Action::FurtherServer(path) => site.note_further_server(&node.application, &path),
             Action::Admit(_) => own_processes::admit(node, members).await,
         }
         Ok("accepted\n".to_owned())

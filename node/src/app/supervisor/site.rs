@@ -15,11 +15,15 @@ use tokio::sync::watch;
 use super::facts::Report;
 use crate::{
     net::{dual_stack::Binding, tls_tickets::TicketSettings},
-    state::application::certificates::OwnCertificate,
+    state::application::{Application, certificates::OwnCertificate},
+    trace::cut,
 };
 
 /// The most processes whose `loaded` is recorded. Later ones are the jobs of an application that already runs.
 const LOADED_MAX: usize = 1_024;
+/// The most further Socket.IO servers that are recorded, and the length at which their paths are cut.
+const FURTHER_MAX: usize = 16;
+const PATH_BYTES_MAX: usize = 256;
 
 #[derive(Deserialize)]
 pub(super) struct Request {
@@ -57,6 +61,8 @@ pub(super) enum Action {
     Variables(Vec<String>),
     /// The process would give wrong results for this reason.
     Objection(String),
+    /// The process has a further Socket.IO server at this path, which stays a stock server.
+    FurtherServer(String),
     /// A child of a `cluster` without an adapter is about to take clients.
     Admit(IgnoredAny),
 }
@@ -109,6 +115,7 @@ struct State {
     stock_because: Option<String>,
     has_failed: bool,
     loaded: Vec<u32>,
+    further_servers: Vec<Arc<str>>,
     refusal: Option<String>,
     inspector: Option<Arc<()>>,
 }
@@ -164,6 +171,17 @@ impl Site {
     /// The processes that have reported that they have the worker package.
     pub(super) fn loaded(&self) -> Vec<u32> {
         self.0.borrow().loaded.clone()
+    }
+
+    /// Makes `application` list a further server for as long as this execution runs.
+    pub(super) fn note_further_server(&self, application: &Application, path: &str) {
+        let path = Arc::from(cut(path, PATH_BYTES_MAX));
+        self.0.send_modify(|State { further_servers: all, .. }| {
+            if all.len() < FURTHER_MAX && !all.contains(&path) {
+                application.add_further_server(&path);
+                all.push(path);
+            }
+        });
     }
 
     /// Forgets the addresses of an execution that has ended, or that listens there by itself.

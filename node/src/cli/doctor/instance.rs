@@ -1,16 +1,17 @@
 //! Checks an application's instances: those that run in this folder, or the one that `STARLING_CLUSTER` describes.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt::Display};
 
 use super::{Finding, machine, network, storage};
 use crate::{
-    cli::{ServeArgs, admin_client::AdminArgs, start, status, target::Endpoint},
+    cli::{ServeArgs, admin_client::AdminArgs, start, status, target::Endpoint, workers::Summary},
     config::{Problem, outline::Outline},
     platform,
     state::reloads::Description,
 };
 
 const INSTANCE: &str = "instance";
+const REMEDY: &str = "see docs/reference/problems.md, and docs/how-to/troubleshooting.md";
 
 /// The instances have resolved and dialled their own seeds, so their health covers the network.
 pub(super) fn examine_running(instances: Vec<Description>) -> Vec<Finding> {
@@ -37,23 +38,36 @@ pub(super) fn examine_planned(arguments: &ServeArgs, overrides: &str) -> Result<
 
 fn health(Description { port, admin, key, outline, .. }: &Description) -> Vec<Finding> {
     let node = AdminArgs::of(Endpoint { address: format!("http://{admin}"), key: key.clone() });
-    let fail = |what: &str, remedy| Finding::fail(INSTANCE, format!("on port {port}: {what}"), remedy);
-    match status::examine(&node) {
-        Err(error) => vec![fail(&error.to_string(), "run this command as the application's user, and read its log")],
-        Ok((status, workers, problems)) if problems.is_empty() => {
-            if let Some(reason) = workers.as_ref().and_then(|it| it.stock_because()) {
-                let found = format!("the application serves as a stock server, because {reason}");
-                return vec![Finding::warn(INSTANCE, found, "see docs/reference/applications.md")];
-            }
-            let size = status.members.iter().filter(|member| !member.left).count();
-            let seeds = outline.as_ref().map(|it| it.seeds.join(", ")).filter(|seeds| !seeds.is_empty());
-            let cluster = seeds.map(|seeds| format!(", in a cluster of {size} at {seeds}")).unwrap_or_default();
-            vec![Finding::ok(INSTANCE, format!("on port {port}: healthy{cluster}"))]
+    let on_port = |what: &dyn Display| format!("on port {port}: {what}");
+    let report = match status::fetch(&node) {
+        Ok(report) => report,
+        Err(error) => {
+            return vec![Finding::fail(
+                INSTANCE,
+                on_port(&error),
+                "run this command as the application's user, and read its log",
+            )];
         }
-        Ok((.., problems)) => {
-            problems.iter().map(|it| fail(it, "see `starling status`, and docs/how-to/troubleshooting.md")).collect()
-        }
+    };
+    let mut findings = Vec::new();
+    if let Some(reason) = Summary::of(&report).as_ref().and_then(Summary::stock_because) {
+        let found = format!("the application serves as a stock server, because {reason}");
+        findings.push(Finding::warn(INSTANCE, found, "see docs/reference/applications.md"));
+    } else if report.healthy {
+        let size = report.cluster.members.iter().filter(|member| !member.left).count();
+        let seeds = outline.as_ref().map(|it| it.seeds.join(", ")).filter(|seeds| !seeds.is_empty());
+        let cluster = seeds.map(|seeds| format!(", in a cluster of {size} at {seeds}")).unwrap_or_default();
+        findings.push(Finding::ok(INSTANCE, format!("on port {port}: healthy{cluster}")));
     }
+    findings.extend(report.problems.iter().map(|problem| {
+        let found = on_port(&status::describe(problem));
+        if problem.is_failure() {
+            Finding::fail(INSTANCE, found, REMEDY)
+        } else {
+            Finding::warn(INSTANCE, found, REMEDY)
+        }
+    }));
+    findings
 }
 
 fn unknown_settings(port: u16) -> Finding {

@@ -15,7 +15,7 @@ use super::{
     events::{EventRow, Timing},
     snapshot::{Dashboard, Row, SortOrder, rounded},
 };
-use crate::{api::LinkState, logging::terminal::printable};
+use crate::{api::LinkState, cli::status::describe, logging::terminal::printable};
 
 /// The widget that draws the whole screen.
 #[derive(Clone, Copy)]
@@ -29,7 +29,8 @@ const TITLE: Style = Style::new().add_modifier(Modifier::BOLD);
 const QUIET: Style = Style::new().add_modifier(Modifier::DIM);
 const GOOD: Style = Style::new().fg(Color::Green).add_modifier(Modifier::BOLD);
 const BAD: Style = Style::new().fg(Color::Red).add_modifier(Modifier::BOLD);
-/// Maximum number of lines for problems.
+const WARNING: Style = Style::new().fg(Color::Yellow).add_modifier(Modifier::BOLD);
+/// Maximum number of lines for failures, and for warnings.
 const PROBLEMS_MAX: usize = 4;
 /// Maximum width of the room table, which keeps counts close to their names in a wide window.
 const ROOMS_MAX: u16 = 56;
@@ -97,17 +98,23 @@ fn total(dashboard: &Dashboard) -> Line<'static> {
 }
 
 fn verdict(dashboard: &Dashboard) -> Vec<Line<'static>> {
-    if dashboard.complaints.is_empty() {
+    let mut lines = problem_lines("DEGRADED", BAD, &Vec::from_iter(dashboard.complaints.iter().map(printable)));
+    if lines.is_empty() {
         let safe = if dashboard.safe_to_lose_one { "safe to lose a node" } else { "not safe to lose a node" };
-        return vec![Line::from(vec![Span::styled("HEALTHY", GOOD), format!("   {safe}").into()])];
+        lines.push(Line::from(vec![Span::styled("HEALTHY", GOOD), format!("   {safe}").into()]));
     }
-    let more = dashboard.complaints.len().saturating_sub(PROBLEMS_MAX);
+    let warnings = dashboard.problems.iter().filter(|it| !it.is_failure()).map(describe);
+    lines.extend(problem_lines("WARNING", WARNING, &Vec::from_iter(warnings)));
+    lines
+}
+
+fn problem_lines(title: &str, style: Style, sentences: &[String]) -> Vec<Line<'static>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
-    for complaint in dashboard.complaints.iter().take(PROBLEMS_MAX) {
-        let word = if lines.is_empty() { "DEGRADED" } else { "        " };
-        lines.push(Line::from(vec![Span::styled(word, BAD), format!("   {complaint}").into()]));
+    for sentence in sentences.iter().take(PROBLEMS_MAX) {
+        let word = if lines.is_empty() { title.to_owned() } else { " ".repeat(title.len()) };
+        lines.push(Line::from(vec![Span::styled(word, style), format!("   {sentence}").into()]));
     }
-    if let (Some(last), 1..) = (lines.last_mut(), more) {
+    if let (Some(last), more @ 1..) = (lines.last_mut(), sentences.len().saturating_sub(PROBLEMS_MAX)) {
         last.push_span(format!("; and {more} more"));
     }
     lines
@@ -124,8 +131,7 @@ fn node_table(nodes: &[Row], width: u16) -> Table<'static> {
     });
     let fitting = ends.take_while(|end| *end <= width.saturating_add(1)).count().max(1);
     let rows = nodes.iter().map(|row| {
-        let well = row.is_well && row.link.as_ref().is_none_or(|link| link.state == LinkState::Up);
-        Cells::new(cells(row).into_iter().take(fitting)).style(if well { Style::new() } else { BAD })
+        Cells::new(cells(row).into_iter().take(fitting)).style(if row.is_well { Style::new() } else { BAD })
     });
     // Names are aligned left, and numbers right.
     let title = |(column, name): (usize, &str)| {
@@ -272,6 +278,7 @@ fn uptime(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use ratatui::{Terminal, backend::TestBackend};
+    use serde_json::json;
 
     use super::*;
     use crate::{api::MemberState, cli::top::snapshot::tests::sample, runtime::clock};
@@ -301,14 +308,23 @@ mod tests {
     fn problems_come_first_and_unknown_values_are_question_marks() {
         let start = clock::now();
         let mut now = sample(start, 2);
-        now.report.members[2].state = MemberState::Suspect;
-        (now.report.members[2].load, now.report.members[2].connections) = (None, None);
-        now.report.links[1].state = LinkState::Down;
+        now.status.cluster.members[2].state = MemberState::Suspect;
+        (now.status.cluster.members[2].load, now.status.cluster.members[2].connections) = (None, None);
+        now.status.cluster.links[1].state = LinkState::Down;
+        let problem = |severity, text| json!({"kind": "any", "severity": severity, "node": "starling-2", "text": text});
+        let problems = [
+            problem("failure", "starling-2 is suspect"),
+            problem("failure", "the link to starling-2 is down"),
+            problem("warning", "no worker at starling-2"),
+        ];
+        now.status.problems = serde_json::from_value(json!(problems)).unwrap();
         let dashboard = Dashboard::new(Some(&sample(start, 1)), &now, SortOrder::Node);
         let screen = drawn(&dashboard, None, (80, 24));
         let lines: Vec<&str> = screen.lines().collect();
         assert_eq!(lines[1], "DEGRADED   starling-2 is suspect");
         assert_eq!(lines[2], "           the link to starling-2 is down");
+        assert_eq!(lines[3], "WARNING   no worker at starling-2");
+        assert_eq!(Vec::from_iter(dashboard.nodes.iter().map(|row| row.is_well)), [true, true, false]);
         let row = lines.iter().find(|line| line.starts_with("starling-2")).unwrap();
         assert_eq!(
             row.split_whitespace().collect::<Vec<_>>(),

@@ -1,4 +1,4 @@
-//! Computes the values that `top` displays from two samples of a node: rates, percentages and problems.
+//! Computes the values that `top` displays from two samples of a node: rates and percentages.
 //!
 //! Invariants: the computation is pure. A value that a node did not report, or that needs a second sample, is `None`
 //! and never zero. The counters of a restarted node count from zero.
@@ -9,8 +9,12 @@ use serde::Serialize;
 
 use super::events::{self, EventRow, p99_bound};
 use crate::{
-    api::{ClusterReport, LinkState, LoadReport, MemberReport, OpenReport, usage::events::EventsReport},
-    cli::{status, workers::Summary},
+    api::{
+        LinkState, LoadReport, MemberReport, OpenReport,
+        status::{StatusReport, problems::Problem},
+        usage::events::EventsReport,
+    },
+    cli::workers::Summary,
     metrics::BOUNDS_MS,
 };
 
@@ -18,17 +22,13 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
-    /// Whether the node is ready to serve clients.
-    pub(super) ready: status::Readiness,
-    pub(super) report: ClusterReport,
+    pub(super) status: StatusReport,
     pub(super) namespace: String,
     /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) rooms_at: Instant,
     /// Absent if that request has failed.
     pub(super) events: Option<EventsReport>,
-    /// Present in worker mode.
-    pub(super) workers: Option<Summary>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -53,7 +53,9 @@ pub(super) struct Dashboard {
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) namespace: String,
     pub(super) safe_to_lose_one: bool,
+    /// The sentences of the failures.
     pub(super) complaints: Vec<String>,
+    pub(super) problems: Vec<Problem>,
     pub(super) order: SortOrder,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) workers: Option<Summary>,
@@ -75,6 +77,7 @@ pub(super) struct Total {
 pub(super) struct Row {
     pub(super) node: String,
     pub(super) state: &'static str,
+    /// Whether no failure concerns this node.
     pub(super) is_well: bool,
     pub(super) connections: Option<u64>,
     pub(super) published_per_second: Option<f64>,
@@ -122,10 +125,10 @@ impl Dashboard {
 
     /// Computes the values for the sample `now`. Rates need the previous sample, `before`.
     pub(super) fn new(before: Option<&Sample>, now: &Sample, order: SortOrder) -> Dashboard {
-        let report = &now.report;
+        let (status, report) = (&now.status, &now.status.cluster);
         let changes: Vec<_> = report.members.iter().map(|member| change(before, now, member)).collect();
         let mut nodes: Vec<Row> =
-            report.members.iter().zip(&changes).map(|(member, change)| row(report, member, change.as_ref())).collect();
+            report.members.iter().zip(&changes).map(|(member, change)| row(status, member, change.as_ref())).collect();
         match order {
             SortOrder::Node => {}
             SortOrder::Connections => nodes.sort_by_key(|row| std::cmp::Reverse(row.connections)),
@@ -157,11 +160,9 @@ impl Dashboard {
             rooms,
             namespace: now.namespace.clone(),
             safe_to_lose_one: report.safe_to_lose_one,
-            complaints: status::problems(&now.ready, report)
-                .into_iter()
-                .chain(now.workers.iter().flat_map(Summary::problems))
-                .collect(),
-            workers: now.workers.clone(),
+            complaints: status.failures(),
+            problems: status.problems.clone(),
+            workers: Summary::of(status),
             order,
         }
     }
@@ -170,7 +171,7 @@ impl Dashboard {
 fn change(before: Option<&Sample>, now: &Sample, member: &MemberReport) -> Option<Delta> {
     let (load, before) = (member.load?, before?);
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
-    let same = before.report.members.iter().find(|old| old.node == member.node)?;
+    let same = before.status.cluster.members.iter().find(|old| old.node == member.node)?;
     // If the node has restarted, its counters began again at zero.
     let old = if same.generation == member.generation { same.load? } else { LoadReport::default() };
     let since = |now: u64, old: u64| now.saturating_sub(old);
@@ -186,14 +187,14 @@ fn change(before: Option<&Sample>, now: &Sample, member: &MemberReport) -> Optio
     (seconds > 0.0).then_some(Delta { seconds, load })
 }
 
-fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Delta>) -> Row {
+fn row(status: &StatusReport, member: &MemberReport, change: Option<&Delta>) -> Row {
     let load = member.load;
     let rate = |count: fn(&LoadReport) -> u64| change.map(|change| float(count(&change.load)) / change.seconds);
-    let link = report.links.iter().find(|link| link.node == member.node);
+    let link = status.cluster.links.iter().find(|link| link.node == member.node);
     Row {
         node: member.node.clone(),
         state: member.condition(),
-        is_well: member.is_healthy(),
+        is_well: !status.problems.iter().any(|it| it.is_failure() && it.node.as_ref() == Some(&member.node)),
         connections: member.connections,
         published_per_second: rate(|load| load.published),
         delivered_per_second: rate(|load| load.delivered),
@@ -224,7 +225,11 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{api::LinkReport, runtime::clock};
+    use crate::{
+        api::{ClusterReport, LinkReport},
+        links::directory::WorkersReport,
+        runtime::clock,
+    };
 
     /// A sample of three nodes, taken `seconds` after `start`.
     pub(in crate::cli::top) fn sample(start: Instant, seconds: u64) -> Sample {
@@ -258,16 +263,9 @@ pub(super) mod tests {
         };
         let rooms = [("b", 3), ("lobby", 1_204), ("a", 3)].map(|(room, members)| (room.to_owned(), members)).to_vec();
         let at = start + Duration::from_secs(seconds);
-        Sample {
-            at,
-            ready: status::Readiness::READY,
-            report: report.summarize(),
-            namespace: "/".to_owned(),
-            rooms,
-            rooms_at: at,
-            workers: None,
-            events: None,
-        }
+        let (cluster, workers) = (report.summarize(), WorkersReport::default());
+        let status = StatusReport { healthy: true, problems: Vec::new(), cluster, workers };
+        Sample { at, status, namespace: "/".to_owned(), rooms, rooms_at: at, events: None }
     }
 
     #[test]
@@ -294,9 +292,9 @@ pub(super) mod tests {
     fn a_restarted_node_counts_from_zero_and_an_unreachable_one_has_no_values() {
         let start = clock::now();
         let (first, mut second) = (sample(start, 10), sample(start, 11));
-        second.report.members[1].generation = 2;
-        second.report.members[1].load = Some(LoadReport { delivered: 7, ..LoadReport::default() });
-        (second.report.members[2].load, second.report.members[2].connections) = (None, None);
+        second.status.cluster.members[1].generation = 2;
+        second.status.cluster.members[1].load = Some(LoadReport { delivered: 7, ..LoadReport::default() });
+        (second.status.cluster.members[2].load, second.status.cluster.members[2].connections) = (None, None);
         let dashboard = Dashboard::new(Some(&first), &second, SortOrder::Connections);
         assert_eq!(
             dashboard.nodes.iter().map(|row| &*row.node).collect::<Vec<_>>(),

@@ -67,6 +67,11 @@ export class Requests {
     exitIfRefused(await this.#send({ objection }));
   }
 
+  /** Reports a Socket.IO server that stays a stock server, for `starling status`. */
+  async furtherServer(path: string): Promise<void> {
+    await this.#send({ further_server: path });
+  }
+
   /** Resolves when this child of a cluster, which has no adapter, may take clients. */
   async admit(): Promise<void> {
     exitIfRefused(await this.#send({ admit: true }));

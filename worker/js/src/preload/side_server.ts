@@ -28,9 +28,10 @@ export function requireBroadcasts(io: Server): void {
   if (isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
 }
 
-/** Objects to a server whose rooms would be split. `main` is the worker's server, if this process has that. */
+/** Reports a server, and objects if its rooms would be split. `main` is the worker's server, if this process has that. */
 export function checkSideServer(io: Server, main: Server | undefined, requests: Requests): void {
   const path = normalize(pathOf(io) ?? "socket.io");
+  if (HAS_PEERS) void requests.furtherServer(path);
   if (LOCAL_SERVERS.map(normalize).includes(path)) return;
   warningPrinter()(new StarlingError("unsupported", `${STOCK}, at ${path}`));
   if (!HAS_PEERS || ADAPTER === "keep") return;

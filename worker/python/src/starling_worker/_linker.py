@@ -62,10 +62,13 @@ def find(http_server: str, application: object) -> Target | None:
 
 
 def check_side_servers(servers: Iterable[Any]) -> None:
-    """Objects to the mounted ones among these stock servers whose rooms would be split between processes."""
-    for server in servers if control.shares_with_peers() else ():
-        if _needs_worker(server) and Mounts(server).exist:
-            path = _path_of(server)
+    """Reports the mounted ones among these stock servers, and objects if their rooms would be split."""
+    for server in servers if control.has_peers() else ():
+        if not Mounts(server).exist:
+            continue
+        path = _path_of(server)
+        control.report_further_server(path)
+        if control.shares_with_peers() and _needs_worker(server):
             control.object_to(
                 f"it has several Socket.IO servers, and the rooms of that at {path} would be split between processes: "
                 f"make it a namespace, give it a message queue, or accept that with --local-server {path}"

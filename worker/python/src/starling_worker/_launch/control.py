@@ -58,10 +58,14 @@ def needs_worker() -> bool:
     return "needs_worker" in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
 
 
+def has_peers() -> bool:
+    """Whether the application runs in a cluster or with `--workers`."""
+    return "STARLING_RUN_CLUSTER" in os.environ or os.environ.get("STARLING_RUN_PROCESSES", "1") != "1"
+
+
 def shares_with_peers() -> bool:
-    """Whether the application runs in a cluster or with `--workers`, and `--adapter keep` has not limited its rooms."""
-    has_others = "STARLING_RUN_CLUSTER" in os.environ or os.environ.get("STARLING_RUN_PROCESSES", "1") != "1"
-    return has_others and os.environ.get("STARLING_RUN_ADAPTER", "keep") != "keep"
+    """Whether the application has peers, and `--adapter keep` has not limited its rooms."""
+    return has_peers() and os.environ.get("STARLING_RUN_ADAPTER", "keep") != "keep"
 
 
 def is_declared_local(path: str) -> bool:
@@ -74,6 +78,11 @@ def report_variables() -> None:
     """Ends the process if it has loaded a setting that the node lacks."""
     if names := variables.loaded():
         exit_if_refused(_request({"variables": names}))
+
+
+def report_further_server(path: str) -> None:
+    """Reports a Socket.IO server that stays a stock server, for `starling status`."""
+    _request({"further_server": path})
 
 
 def object_to(reason: str) -> None:

@@ -1,0 +1,170 @@
+//! What the nodes know about themselves, and the request with which one node collects that.
+//!
+//! Invariant: the reply is JSON whose fields are all optional, so that releases can differ in them.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::future::join_all;
+use mesh::{Member, RequestError};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    api::cluster::ClusterReport,
+    links::directory::WorkersReport,
+    runtime::clock,
+    state::{
+        NodeState,
+        health::{Check, Condition, Report},
+        peer_call::json,
+        peers::Census,
+        view::running_peers,
+    },
+    trace::{Entry, Kind, Moment, Period, Search},
+};
+
+/// The kind of the mesh request for a node's [`NodeFacts`].
+pub(crate) const KIND: &str = "status";
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// For how long a crash and an exception are reported, in milliseconds.
+const CRASH_MS: u64 = 300_000;
+const EXCEPTION_MS: u64 = 60_000;
+/// The entries of the trace that are read for each of them, and the different ones that are reported.
+const ENTRIES_MAX: usize = 200;
+const FAULTS_MAX: usize = 3;
+
+/// All that decides the health of a cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Facts {
+    /// Those of the queried node.
+    pub(crate) own: NodeFacts,
+    /// The other nodes that are not down, by name.
+    pub(crate) peers: Vec<(String, Reply)>,
+    pub(crate) cluster: ClusterReport,
+    pub(crate) workers: WorkersReport,
+}
+
+/// The result of the request to one peer.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Reply {
+    Facts(Box<NodeFacts>),
+    /// It or the queried node is of 0.7.0.
+    Unsupported,
+    Silent,
+}
+
+/// What one node knows about itself.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeFacts {
+    pub(super) node: String,
+    /// The failed checks of its readiness probe, apart from those that the fields below replace.
+    pub(super) failed: Vec<Check>,
+    /// Which expected nodes it misses.
+    pub(super) missing_nodes: Option<String>,
+    /// Which instances lack links of running workers.
+    pub(super) unlinked_workers: Option<String>,
+    pub(super) is_distant: bool,
+    /// Why it withholds old events.
+    pub(super) withheld: Option<String>,
+    /// The paths of its application's further Socket.IO servers.
+    pub(super) further_servers: BTreeSet<String>,
+    pub(super) crashes: Vec<Fault>,
+    pub(super) lost_instances: Vec<Fault>,
+    pub(super) exceptions: Vec<Fault>,
+}
+
+/// A recent entry of the trace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Fault {
+    /// In Unix milliseconds.
+    pub(super) time: u64,
+    pub(super) text: String,
+}
+
+impl NodeFacts {
+    pub(super) fn of(node: &NodeState) -> NodeFacts {
+        let (health, has_joined) = (&node.health, node.health.is(Condition::Joined));
+        let is_instance = |entry: &Entry| entry.cause.as_deref() == Some("instance_lost");
+        let (instances, workers) = recent(node, Kind::Crash, CRASH_MS).into_iter().partition(is_instance);
+        let faults =
+            |entries: Vec<Entry>| newest(entries.into_iter().map(|Entry { time, text, .. }| Fault { time, text }));
+        NodeFacts {
+            node: node.settings().config.cluster.node.clone(),
+            failed: health.ready().checks.into_iter().filter(|check| !check.ok).collect(),
+            missing_nodes: Census::of(node).shortfall().filter(|_| has_joined),
+            unlinked_workers: health.unlinked_workers().filter(|_| has_joined),
+            is_distant: health.is_distant(),
+            withheld: node.withheld.describe().filter(|_| health.is(Condition::Listening)),
+            further_servers: node.application.further_servers(),
+            crashes: faults(workers),
+            lost_instances: faults(instances),
+            exceptions: faults(recent(node, Kind::Exception, EXCEPTION_MS)),
+        }
+    }
+}
+
+impl Facts {
+    /// The facts that a node of 0.7.0 serves, which has no list of problems.
+    pub(crate) fn of_probe(readiness: Report, cluster: ClusterReport, workers: WorkersReport) -> Facts {
+        let (peers_checks, failed): (Vec<_>, _) =
+            readiness.checks.into_iter().filter(|check| !check.ok).partition(|check| check.name == "peers");
+        let replied = cluster.members.iter().filter(|member| member.connections.is_some());
+        // The queried node is the one without a link.
+        let (peers, own): (Vec<_>, Vec<_>) =
+            replied.map(|it| it.node.clone()).partition(|name| cluster.links.iter().any(|link| link.node == *name));
+        let own = NodeFacts {
+            node: own.into_iter().next().unwrap_or_default(),
+            failed,
+            missing_nodes: peers_checks.into_iter().find_map(|check| check.why),
+            ..NodeFacts::default()
+        };
+        Facts { own, peers: peers.into_iter().map(|name| (name, Reply::Unsupported)).collect(), cluster, workers }
+    }
+
+    /// The facts of each node that has sent some, beginning with the queried node.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &NodeFacts> {
+        let peers = self.peers.iter().filter_map(|(_, reply)| match reply {
+            Reply::Facts(facts) => Some(&**facts),
+            Reply::Unsupported | Reply::Silent => None,
+        });
+        std::iter::once(&self.own).chain(peers)
+    }
+}
+
+/// The newest few faults with different texts, newest first.
+pub(super) fn newest(faults: impl Iterator<Item = Fault>) -> Vec<Fault> {
+    let (mut faults, mut seen) = (Vec::from_iter(faults), BTreeSet::new());
+    faults.sort_by_key(|fault| std::cmp::Reverse(fault.time));
+    faults.into_iter().filter(|fault| seen.insert(fault.text.clone())).take(FAULTS_MAX).collect()
+}
+
+/// Both kinds have small rings in the trace, so this takes no time worth a thread.
+fn recent(node: &NodeState, kind: Kind, period_ms: u64) -> Vec<Entry> {
+    let now = clock::wall_ms();
+    let since = Moment::Time(now.saturating_sub(period_ms));
+    let Ok(period) = Period::new([Some(since), None, None], now) else { return Vec::new() };
+    node.trace.search(&Search { kind: Some(kind), period, limit: ENTRIES_MAX, ..Search::default() }).entries
+}
+
+/// This node's reply to a request of [`KIND`].
+pub(crate) fn reply(node: &NodeState) -> Vec<u8> {
+    json(&NodeFacts::of(node))
+}
+
+pub(super) async fn of_peers(node: &NodeState) -> Vec<(String, Reply)> {
+    let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return Vec::new() };
+    let call = node.peer_call(KIND, &[], REQUEST_TIMEOUT);
+    let request = |peer: &Member| {
+        let (name, reply) = (peer.name.clone(), call.query(peer.node));
+        async move {
+            match reply.await {
+                Ok(facts) => (name, Reply::Facts(facts)),
+                Err(RequestError::Refused) => (name, Reply::Unsupported),
+                Err(_) => (name, Reply::Silent),
+            }
+        }
+    };
+    let requests: Vec<_> = running_peers(&view, node.node).map(request).collect();
+    join_all(requests).await
+}
