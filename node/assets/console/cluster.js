@@ -6,10 +6,17 @@ import { bytes, duration, NONE, number } from "./format.js";
 import { Table } from "./table.js";
 
 /** @type {Record<string, string>} */
-const TONES = { alive: "good", active: "good", degraded: "warn", suspect: "warn", draining: "warn", stopping: "warn", slow: "warn", down: "bad", refusing: "bad" };
+const TONES = { alive: "good", active: "good", lingering: "good", degraded: "warn", suspect: "warn", draining: "warn", stopping: "warn", slow: "warn", down: "bad", refusing: "bad" };
 
 /** @param {string} name */
 const state = (name) => element("span", `state ${TONES[name] ?? ""}`, name);
+
+/** @param {Worker} worker */
+function workerState({ state: name, lingering }) {
+  const cell = state(name);
+  if (lingering) cell.append(`: ${number(lingering.keys)} keys, ${duration(lingering.left_s * 1000)} left`);
+  return cell;
+}
 
 /** @type {Table<Member & { hasFailure: boolean, link?: Replies["cluster"]["links"][number] }>} */
 const nodeTable = new Table("nodes", [
@@ -27,7 +34,7 @@ const nodeTable = new Table("nodes", [
 const workerTable = new Table("workers", [
   { title: "Worker", isText: true, key: (it) => it.name, cell: (it) => it.name },
   { title: "Id", isText: true, cell: (it) => element("code", "quiet", it.id) },
-  { title: "State", isText: true, cell: (it) => state(it.state) },
+  { title: "State", isText: true, cell: (it) => workerState(it) },
   { title: "Clients", key: (it) => it.connections, cell: (it) => number(it.connections) },
   { title: "Nodes", hint: "The nodes that it is linked to", cell: (it) => number(it.links) },
   {
@@ -56,6 +63,7 @@ function mergeLinks({ nodes }) {
     workers.set(link.id, worker);
     worker.links += 1;
     worker.connections += link.connections;
+    if (link.lingering) worker.lingering = link.lingering;
     if (link.blocked_ms) worker.blocked_ms = Math.max(worker.blocked_ms ?? 0, link.blocked_ms);
     if ((link.wait_ms ?? -1) > (worker.wait_ms ?? -1)) worker.wait_ms = link.wait_ms;
     if (link.refusing || link.state !== "active") worker.state = link.refusing ? "refusing" : link.state;

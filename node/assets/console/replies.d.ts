@@ -58,6 +58,7 @@ export interface Worker {
   refusing?: number;
   blocked_ms?: number;
   wait_ms?: number;
+  lingering?: { keys: number; left_s: number };
 }
 
 export interface Problem {

@@ -19,8 +19,10 @@ fn fetch(node: &AdminArgs) -> LingeringWorkers {
 }
 
 pub(super) fn print(node: &AdminArgs) {
-    for (id, report) in fetch(node).workers.iter().filter(|(_, report)| report.left_s > 0) {
-        print_line(format_args!("the worker {id} is lingering with {report}"));
+    let mut workers = Vec::from_iter(fetch(node).workers);
+    workers.sort_by_key(|(_, report)| report.left_s);
+    for (id, report) in workers.iter().filter(|(_, report)| report.left_s > 0) {
+        print_line(report.describe(id));
     }
 }
 

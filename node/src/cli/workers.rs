@@ -77,17 +77,20 @@ impl Summary {
 
     /// A table of the workers, followed by lines about their adapters, links and moves.
     pub(super) fn lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+        let (mut lines, width) = (Vec::new(), self.workers.iter().map(|it| it.state.len()).fold(8, usize::max));
         if !self.workers.is_empty() {
-            lines.push("WORKER    STATE     NODES  CONNECTIONS  BLOCKED     WAIT  NAME".to_owned());
+            lines.push(format!("WORKER    {:width$}  NODES  CONNECTIONS  BLOCKED     WAIT  NAME", "STATE"));
         }
         for Worker { id, name, state, links, connections, blocked_ms, refusing, wait_ms, .. } in &self.workers {
             let state = if refusing.is_some() { "refusing" } else { state };
             let nodes = format!("{links}/{}", self.nodes);
             let [blocked, wait] = [blocked_ms, wait_ms]
                 .map(|ms| ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{}s", ms / 1_000, ms / 100 % 10)));
-            lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {blocked:>7}  {wait:>7}  {name}"));
+            lines.push(format!(
+                "{id:<8}  {state:width$}  {nodes:>5}  {connections:>11}  {blocked:>7}  {wait:>7}  {name}"
+            ));
         }
+        lines.extend(self.workers.iter().filter_map(|it| Some(it.lingering?.describe(&it.id))));
         lines.extend(self.instances.iter().map(Instance::line));
         lines.extend(self.transport_lines());
         if self.held + self.moved > 0 {

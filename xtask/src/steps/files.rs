@@ -90,6 +90,7 @@ const RULES: &[Rule] = &[
             "tests/workers/python/test_adoption",
             "tests/workers/python/test_failures",
             "tests/workers/python/test_lazy",
+            "tests/workers/python/test_lingering",
             "tests/workers/python/test_polling_clients",
             "tests/workers/python/test_processes",
             "tests/workers/python/test_resume",

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::Serialize;
 
-use crate::links::directory::WorkersReport;
+use crate::{links::directory::WorkersReport, state::application::lingering::LingeringReport};
 
 /// One worker, over all nodes.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -29,6 +29,8 @@ pub(crate) struct Worker {
     pub(crate) wait_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slow_event: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lingering: Option<LingeringReport>,
 }
 
 impl Worker {
@@ -48,6 +50,7 @@ impl Worker {
             worker.blocked_ms = worker.blocked_ms.max(link.blocked_ms);
             worker.wait_ms = worker.wait_ms.max(link.wait_ms);
             worker.slow_event = worker.slow_event.take().or_else(|| link.slow_event.clone());
+            worker.lingering = worker.lingering.or(link.lingering);
             worker.connections += link.connections;
             if let Some(refused) = link.refusing {
                 *worker.refusing.get_or_insert(0) += u64::from(refused);

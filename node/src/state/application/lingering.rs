@@ -33,10 +33,10 @@ pub(crate) struct LingeringReport {
     pub(crate) left_s: u64,
 }
 
-impl std::fmt::Display for LingeringReport {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl LingeringReport {
+    pub(crate) fn describe(self, worker: &str) -> String {
         let (Load { clients, keys }, left) = (self.load, humantime::format_duration(Duration::from_secs(self.left_s)));
-        write!(f, "{clients} client(s) and {keys} key(s), for at most {left}")
+        format!("the worker {worker} is lingering with {clients} client(s) and {keys} key(s), for at most {left}")
     }
 }
 
