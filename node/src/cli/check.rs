@@ -14,19 +14,24 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
+use indexmap::IndexSet;
 
 use super::{
     Exit, fail, fatal, print_error, print_line, report,
     start::{self, StartArgs},
 };
 use crate::{
-    config::{CheckResult, CheckRun, NodeConfig},
+    app::ApplicationExit,
+    config::{CheckResult, CheckRun, NodeConfig, variable_meant_by},
     logging::terminal::printable,
 };
 
 const WORKERS: &str = "2";
 /// So much of the application's output is shown if it does not start.
 const TAIL_BYTES: u64 = 4_096;
+/// So much of it is searched for the warnings of the worker package, and so many of those are shown.
+const SEARCHED_BYTES: u64 = 16 << 20;
+const WARNINGS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("workers", |workers| workers.default_value(WORKERS)))]
@@ -59,11 +64,14 @@ pub(super) fn run(
     print_line("Your application runs with its own database and Redis, so what you do in its page takes effect there.");
     print_line(format_args!("Its output goes to {}", path.display()));
     config.warnings.iter().for_each(print_error);
+    let processes = config.launch.as_ref().map_or(1, |launch| launch.processes);
+    let variables = variables(&config);
     let served = serve(config);
+    print_warnings(&path);
     match (results.try_recv(), served) {
         (Ok(CheckResult::Passed), _) => {
             print_line("No fault found in what you tried. This command runs the same set-up:");
-            print_line(format_args!("  {start_command}"));
+            print_line(format_args!("  {variables}{start_command}"));
             Exit::Ok
         }
         (Ok(CheckResult::Faults(faults)), _) => {
@@ -73,8 +81,14 @@ pub(super) fn run(
         (Ok(CheckResult::Undecided(why)), _) => fail(format_args!("no verdict: {}", printable(why))),
         (Err(_), Ok(())) => fail("no verdict: the check was interrupted"),
         (Err(_), Err(error)) => {
-            tail(&path).unwrap_or_default().lines().for_each(print_error);
+            tail(&path, TAIL_BYTES).unwrap_or_default().lines().for_each(print_error);
             print_error(fatal::error(&error));
+            if processes > 1 && error.is::<ApplicationExit>() {
+                print_error(format_args!(
+                    "{processes} processes were started together. If the application runs only once, as with a lock \
+                     or a second port, check again with --workers 1"
+                ));
+            }
             Exit::Failed
         }
     }
@@ -88,11 +102,25 @@ fn create_output() -> anyhow::Result<(PathBuf, Arc<File>)> {
     Ok((path, Arc::new(file)))
 }
 
-fn tail(path: &Path) -> std::io::Result<String> {
+/// Repeats the warnings of the worker package for Node.js, which are part of the application's output.
+fn print_warnings(path: &Path) {
+    let output = tail(path, SEARCHED_BYTES).unwrap_or_default();
+    let warnings: IndexSet<_> =
+        output.lines().filter_map(|line| Some(line.split_once("StarlingWarning: ")?.1)).collect();
+    warnings.iter().take(WARNINGS_MAX).for_each(|warning| print_error(format_args!("note: {}", printable(warning))));
+}
+
+fn tail(path: &Path, length: u64) -> std::io::Result<String> {
     let (mut file, mut bytes) = (File::open(path)?, Vec::new());
-    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
-    file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(length)))?;
+    file.take(length).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The assignments of the variables that have set a key. No key holds a secret.
+fn variables(config: &NodeConfig) -> String {
+    let used = config.sources.environment.iter().filter(|(name, _)| variable_meant_by(name).as_ref() == Some(name));
+    used.map(|(name, value)| format!("{name}={} ", quote(&value.into()))).collect()
 }
 
 /// The line for a shell that starts what was checked. `words` follow `check`, and end with `command`.

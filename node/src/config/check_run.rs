@@ -11,12 +11,13 @@ use std::{
 use super::{NodeConfig, SECRET_VARIABLES, variable_meant_by};
 
 /// The beginnings of the ignored keys. `store.history` applies, because it decides what clients can read.
-const IGNORED_KEYS: [&str; 10] = [
+const IGNORED_KEYS: [&str; 11] = [
     "admin.",
     "backend.",
     "bridge.",
     "cluster.",
     "drain.delay",
+    "drain.window",
     "server.admin_",
     "store.dir",
     "store.kind",

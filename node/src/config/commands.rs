@@ -11,6 +11,8 @@ use super::{CheckRun, Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Rol
 pub(crate) const START: &str = "starling start";
 /// Without a configuration file, the application's output comes first.
 const QUIET_LOG: &str = "warn,starling::app::supervisor=info";
+/// A check ends while its tabs are open, and a warning about that would look like a finding.
+const CHECK_LOG: &str = "warn,starling::app::drain=error";
 /// The stop of a cluster's member must also fit the ten seconds that Docker allows.
 const DRAIN_WINDOW: &str = "2s";
 
@@ -25,7 +27,7 @@ pub(crate) fn load_start(
     sources.flags.push(flag(START, "workers.enabled", "true"));
     if launch.check.is_some() {
         sources.environment.retain(|(name, _)| !CheckRun::ignores_variable(name));
-        launch.defaults.extend([flag(START, "log.filter", "warn"), flag(START, "store.kind", "memory")]);
+        launch.defaults.extend([flag(START, "log.filter", CHECK_LOG), flag(START, "store.kind", "memory")]);
     } else if sources.file.is_none() {
         launch.defaults.push(flag(START, "log.filter", QUIET_LOG));
         if sources.variable("STARLING_STORE__DIR").is_none() {

@@ -50,7 +50,10 @@ describe("a check", { concurrency: 4 }, () => {
   });
 
   test("asks again until a room spans two processes, and then passes with the command for `start`", async (t) => {
-    const app = await check(t, chat(), ["--reload", "--recover", "--", "node", "server.js"]);
+    const app = await check(t, chat(), ["--reload", "--recover", "--", "node", "server.js"], {
+      STARLING_WORKERS__CONNECT_RATE: "50",
+      STARLING_STORE__KIND: "sled",
+    });
     const first = await app.tab();
     await app.answer("maybe");
     await app.answer("y");
@@ -65,9 +68,10 @@ describe("a check", { concurrency: 4 }, () => {
     await third.emitWithAck("join", other);
     await app.answer("YES");
     await app.answer("y");
-    await app.ends(0, /reloading[^]*starling start --workers 2 --recover -- node server.js\n$/);
+    await app.ends(0, /reloading[^]*\n {2}STARLING_WORKERS__CONNECT_RATE=50 starling start --workers 2 --recover -- node server.js\n$/);
     assert.ok(app.output.includes(`2 processes serve http://localhost:${app.port}\n`));
     assert.deepEqual(app.log, []);
+    assert.doesNotMatch(app.output.split("[y/n]").at(-1), /WARN/);
     assert.equal(readFileSync(app.output.match(/output goes to (.*)/)[1], "utf8").match(/> started/g).length, 4);
   });
 
@@ -92,7 +96,18 @@ uvicorn.run(socketio.ASGIApp(sio), port=int(os.environ["PORT"]))`;
     await app.asked();
     tab.emit("say");
     await app.answer("n");
-    await app.ends(4, /FAULT: the event "say" raises an exception in 1 of 1 calls\nFAULT: .*without --resume\n$/);
+    await app.ends(4, /FAULT: the event "say" raises an exception in 1 of 1 calls\nFAULT: .*without --resume\..*\n$/);
+  });
+
+  test("notes why --resume has had no effect", async (t) => {
+    const source = chat(`io.on("connection", (socket) => socket.on("join", (room) => (socket.room = room)));`);
+    const app = await check(t, source, ["--workers", "1", "--resume", "--reload", "--", "node", "server.js"]);
+    await app.tab();
+    await app.tab();
+    await app.answer("y");
+    await app.answer("y");
+    await app.ends(0, /note: --resume had no effect/);
+    assert.match(app.output, /note: socket.room does not move/);
   });
 
   test("finds a deploy that fails", async (t) => {
@@ -112,7 +127,7 @@ uvicorn.run(socketio.ASGIApp(sio), port=int(os.environ["PORT"]))`;
     interrupted.child.kill("SIGINT");
     await interrupted.ends(1, /no verdict: the check was interrupted/);
     const broken = await check(t, `console.error("no database"); process.exit(4);`);
-    await broken.ends(1, /no database\n[^]*ended before it served/);
+    await broken.ends(1, /no database\n[^]*ended before it served[^]*--workers 1/);
   });
 
   test("reaches no running instance, whichever setting names it", async (t) => {

@@ -9,17 +9,17 @@ mod tabs;
 
 use std::{future::pending, net::SocketAddr, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::answers::{Answers, print_line};
 use super::{faults::Faults, lost_rooms, workers::until};
 use crate::{
-    config::{CheckResult, CheckRun},
+    config::{AdapterMode, CheckResult, CheckRun},
     logging::terminal::printable,
     shard::context::Context,
     state::{
         application::early_pages::ATTACH_TIME,
-        reloads::{ReloadOptions, ReloadReport, Strategy},
+        reloads::{DeploySummary, ReloadOptions, ReloadReport, Strategy},
         shutdown::Urgency,
     },
 };
@@ -27,6 +27,7 @@ use crate::{
 const FIRST: &str =
     "Open the page as two users, and act in each tab. Does each tab show the other's presence and action?";
 const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// A worker reports its unhandled events once a second.
 const REPORT_TIME: Duration = Duration::from_millis(1_500);
 
@@ -40,7 +41,7 @@ pub(super) async fn run(node: &Context, processes: u16) -> ! {
         result = check.steps() => {
             // The command keeps its receiver until the node has stopped.
             let _ = run.result.send(result.unwrap_or_else(CheckResult::Undecided));
-            node.shutdown.request(Urgency::AtOnce, "the check has ended");
+            node.shutdown.request(Urgency::Paced, "the check has ended");
         }
     }
     pending::<!>().await
@@ -56,12 +57,19 @@ impl Check<'_> {
     /// Fails with the reason why there is no verdict.
     async fn steps(&self) -> Result<CheckResult, String> {
         let mut answers = Answers::open().map_err(|error| format!("cannot read the input: {error}"))?;
-        self.wait_for_start().await;
+        let started = timeout(START_TIMEOUT, self.wait_for_start()).await;
+        started.map_err(|_| format!("the application does not serve within {} s", START_TIMEOUT.as_secs()))?;
         self.require_full_view()?;
         let subject = if self.processes == 1 { "process serves" } else { "processes serve" };
-        print_line(format_args!("{} {subject} {}", self.processes, self.url()));
+        let sharing = self.kept_adapter().map(|name| format!(", with the application's {name}"));
+        print_line(printable(format_args!(
+            "{} {subject} {}{}",
+            self.processes,
+            self.url(),
+            sharing.unwrap_or_default()
+        )));
         if !self.first_answer(&mut answers).await? {
-            return Ok(CheckResult::Faults(vec![self.fault_before_deploy().to_owned()]));
+            return Ok(CheckResult::Faults(vec![self.fault_before_deploy()]));
         }
         let mut faults = Faults::begin(self.node);
         let report = self.deploy(&mut faults).await?;
@@ -73,6 +81,7 @@ impl Check<'_> {
         let mut found = Vec::new();
         if let Some(summary) = report.summary {
             print_line(printable(summary));
+            self.note_idle_flags(&summary);
             let missing = summary.clients_before.saturating_sub(summary.clients_after);
             let text = format!("{missing} of {} clients did not return after the deploy", summary.clients_before);
             found.extend((missing > 0).then_some(text));
@@ -81,7 +90,7 @@ impl Check<'_> {
         let answer = answers.ask(SECOND).await;
         sleep(REPORT_TIME).await;
         found.extend(faults.findings(1));
-        found.extend((answer == Some(false)).then(|| self.fault_after_deploy()));
+        found.extend((answer == Some(false)).then(|| Check::fault_after_deploy(report.summary)));
         if !found.is_empty() {
             return Ok(CheckResult::Faults(found));
         }
@@ -112,6 +121,12 @@ impl Check<'_> {
             Some(reason) => Err(format!("the application serves as a stock server, because {reason}")),
             None => Ok(()),
         }
+    }
+
+    /// The class of the application's own adapter, if its broadcasts go through that.
+    fn kept_adapter(&self) -> Option<String> {
+        let adapter = self.node.application.sharing().report(Instant::now().into_std())?.adapter?;
+        adapter.name.filter(|_| adapter.mode == AdapterMode::Keep)
     }
 
     fn address(&self) -> Option<SocketAddr> {
@@ -162,31 +177,59 @@ impl Check<'_> {
         Ok(reloads.report(Some(id)).unwrap_or_default())
     }
 
-    fn fault_before_deploy(&self) -> &'static str {
+    /// A page can pass merely because its clients have reconnected as without the flag.
+    fn note_idle_flags(&self, summary: &DeploySummary) {
+        let links = self.node.workers.links();
+        if summary.resumed > 0 {
+            return;
+        }
+        if links.iter().any(|link| link.hello().resume) {
+            print_line("note: --resume had no effect, because no client could stay connected");
+        }
+        if summary.recovered == 0 && links.iter().any(|link| link.hello().recover) {
+            print_line(
+                "note: --recover had no effect. It needs a client of version 4.6 or later, with unchanged credentials",
+            );
+        }
+    }
+
+    fn fault_before_deploy(&self) -> String {
         if self.spreads_rooms() {
-            "the page does not work on several processes, probably because each has its own state in memory. Keep \
-             each room in one process with workers.route_by, or check again with --workers 1"
-        } else if self.workers() > 1 {
+            let adapter = self.kept_adapter().map(|name| {
+                format!(
+                    "If no broadcast reaches the other tab, repair the {name}, or check again with --adapter replace. "
+                )
+            });
+            return format!(
+                "the page does not work on several processes. {}If each has its own state in memory, keep each room in \
+                 one process with workers.route_by, or check again with --workers 1",
+                adapter.unwrap_or_default()
+            );
+        }
+        let text = if self.workers() > 1 {
             "the page does not work although workers.route_by is set. Make sure that both tabs send the same key, or \
              check again with --workers 1"
         } else {
             "the page does not work on one process, before any deploy. Read the application's output, and try the page \
              without Starling"
-        }
+        };
+        text.to_owned()
     }
 
-    fn fault_after_deploy(&self) -> String {
-        let links = self.node.workers.links();
-        let remedy = if links.iter().any(|link| link.hello().resume) {
+    fn fault_after_deploy(summary: Option<DeploySummary>) -> String {
+        let remedy = if summary.is_some_and(|summary| summary.resumed > 0) {
             "With --resume, the page does not notice the deploy, so it restores nothing that the old process had in \
              memory. Check again without --resume"
-        } else if links.iter().any(|link| link.hello().recover) {
+        } else if summary.is_some_and(|summary| summary.recovered > 0) {
             "With --recover, a socket returns with its id and rooms to a process that has nothing else of it in \
              memory. Check again without --recover"
         } else {
             "The tabs have reconnected as after any restart, so the page must sign in and load its state at each \
              `connect`"
         };
-        format!("the page does not work after a deploy. {remedy}")
+        format!(
+            "the page does not work after a deploy. {remedy}. No flag keeps a game or a document that exists only in \
+             memory: save it outside the process"
+        )
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 
 /// A shard that takes longer must not delay a deploy.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The sockets that are still at this node are a sample, whose sum may be this many standard deviations too low.
+/// Users differ in their numbers of rooms, so chance may lower the sum by this many standard deviations.
 const DEVIATIONS: f64 = 3.0;
 const NAMES_MAX: usize = 3;
 const NAME_CHARS: usize = 100;
@@ -43,12 +43,19 @@ pub(super) struct Loss<'a> {
 
 impl<'a> Loss<'a> {
     /// `None` unless at least the `tolerated` part of the expected memberships is missing. Additional sockets are
-    /// expected in no room.
-    pub(super) fn between(before: &'a Memberships, after: &'a Memberships, tolerated: f64) -> Option<Loss<'a>> {
+    /// expected in no room. `left` clients have left by themselves, so other users may have taken their places.
+    pub(super) fn between(
+        before: &'a Memberships,
+        after: &'a Memberships,
+        tolerated: f64,
+        left: u64,
+    ) -> Option<Loss<'a>> {
         let (all, returned) = (before.sockets().max(1) as f64, after.sockets().min(before.sockets()) as f64);
         let share = returned / all;
         let expected = before.total() as f64 * share;
-        let deviation = (before.variance() * returned * (all - returned) / (all - 1.0).max(1.0)).sqrt();
+        // The returned sockets are a sample without replacement, and each exchange adds the variance of two sockets.
+        let draws = returned * (all - returned) / (all - 1.0).max(1.0) + 2.0 * returned.min(left as f64);
+        let deviation = (before.variance() * draws).sqrt();
         let missing = expected - after.total() as f64;
         let is_evident = missing > 0.5 && missing >= tolerated * expected && missing > DEVIATIONS * deviation;
         is_evident.then_some(Loss { before, after, share, missing })
@@ -89,10 +96,10 @@ mod tests {
     /// Each entry is a number of sockets, and their rooms.
     type Sockets = &'static [(usize, &'static str)];
 
-    fn loss(before: Sockets, after: Sockets, tolerated: f64) -> Option<String> {
+    fn loss(before: Sockets, after: Sockets, tolerated: f64, left: u64) -> Option<String> {
         let [before, after] = [before, after]
             .map(|all| Memberships::of(all.iter().flat_map(|(count, rooms)| std::iter::repeat_n((1, *rooms), *count))));
-        Loss::between(&before, &after, tolerated).map(|loss| loss.rooms())
+        Loss::between(&before, &after, tolerated, left).map(|loss| loss.rooms())
     }
 
     #[test]
@@ -111,13 +118,21 @@ mod tests {
             (&[(2, "a b c \u{1b}")], &[(2, "")], Some(r#"their rooms, such as "\u{1b}", "a", "b""#)),
         ];
         for (before, after, expected) in table {
-            assert_eq!(loss(before, after, 0.1).as_deref(), expected, "{before:?} {after:?}");
+            assert_eq!(loss(before, after, 0.1, 0).as_deref(), expected, "{before:?} {after:?}");
         }
     }
 
     #[test]
+    fn a_fall_that_other_users_explain_is_no_loss() {
+        let (before, after) = (&[(24, "a b c d"), (16, "a")], &[(18, "a b c d"), (22, "a")]);
+        assert!(loss(before, after, 0.1, 0).is_some());
+        assert!(loss(before, after, 0.1, 40).is_none());
+        assert!(loss(before, &[(40, "a")], 0.1, 40).is_some());
+    }
+
+    #[test]
     fn without_tolerance_one_membership_is_a_loss_and_renamed_rooms_are_not_named() {
-        let found = loss(&[(99, "a"), (1, "x")], &[(97, "a"), (2, ""), (1, "y")], 0.0);
+        let found = loss(&[(99, "a"), (1, "x")], &[(97, "a"), (2, ""), (1, "y")], 0.0, 0);
         assert_eq!(found.as_deref(), Some(r#"the room "a""#));
     }
 }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     config::AdapterMode,
-    metrics::{Label as _, RecoveryResult, Sent, WorkerHandshake, WorkerMove},
+    metrics::{CauseClass, Label as _, RecoveryResult, Sent, WorkerHandshake, WorkerMove},
     shard::context::Context,
     state::{NodeState, reloads::DeploySummary},
     worker::memberships::Memberships,
@@ -41,6 +41,7 @@ pub(super) struct Count<'a> {
     without_socket: u64,
     totals: [u64; 6],
     refusals: u64,
+    departures: u64,
     was_stock: bool,
     is_replaced: bool,
     before: Memberships,
@@ -58,6 +59,7 @@ impl<'a> Count<'a> {
             without_socket: without_socket(node),
             totals: totals(node),
             refusals: application_refusals(node),
+            departures: departures(node),
             was_stock: node.application.sharing().is_stock(),
             is_replaced: false,
             before,
@@ -120,7 +122,9 @@ impl<'a> Count<'a> {
     }
 
     fn loss(&self) -> Option<Loss<'_>> {
-        Loss::between(&self.before, &self.after, if self.is_check { 0.0 } else { TOLERATED_LOSS })
+        let left = departures(self.node) - self.departures;
+        let (tolerated, left) = if self.is_check { (0.0, 0) } else { (TOLERATED_LOSS, left) };
+        Loss::between(&self.before, &self.after, tolerated, left)
     }
 
     /// `--recover` is refused while the application keeps its adapter.
@@ -174,6 +178,11 @@ fn clients(node: &NodeState) -> u64 {
 
 fn without_socket(node: &NodeState) -> u64 {
     (node.open_connections() as u64).saturating_sub(clients(node))
+}
+
+/// The connections that have ended for a reason of their client's.
+fn departures(NodeState { metrics, .. }: &NodeState) -> u64 {
+    [CauseClass::Client, CauseClass::PingTimeout].map(|cause| metrics.disconnects.of(cause).get()).iter().sum()
 }
 
 fn application_refusals(NodeState { metrics, .. }: &NodeState) -> u64 {
