@@ -12,6 +12,7 @@
 //! | `claims` | Which of its Node.js processes are the application |
 //! | `placement`, `facts` | Decide what becomes of each of its HTTP servers, and gather the facts for that |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
+//! | `listener_transfer` | Takes over a socket on which it already listens |
 //! | `unloaded`, `reservation` | Find the servers in which Starling has not loaded, and keep them from the port |
 //! | `adapter` | Checks and reports how its rooms are shared |
 //! | `own_processes` | Finds several processes of its own that have no adapter |
@@ -49,6 +50,7 @@ mod faults;
 mod group;
 mod input;
 mod lingering;
+mod listener_transfer;
 mod local_socket;
 mod lost_rooms;
 mod members;
@@ -83,8 +85,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::storage::check_command;
 use self::{
-    control::Control, environment::Environment, execution::Launcher, lingering::Predecessors, runner::Runner,
-    signals::Signals, stragglers::Stragglers, vitals::Troubles,
+    control::Control, environment::Environment, execution::Launcher, lingering::Predecessors,
+    listener_transfer::ListenerTransfer, runner::Runner, signals::Signals, stragglers::Stragglers, vitals::Troubles,
 };
 pub(crate) use self::{directory::application_directory, ending::ApplicationExit, signals::pass_on_hangup};
 use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
@@ -144,8 +146,9 @@ impl Supervisor {
 async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, troubles: &Troubles) -> anyhow::Result<()> {
     storage::report(&context.settings().config);
     ports::reserve_named(context);
-    let (signals, environment, control) =
-        (Signals::default(), Environment::new(launch)?, Control::bind(context.clone()).await?);
+    let transfer = ListenerTransfer::bind();
+    let environment = Environment::new(launch, transfer.as_ref().map(ListenerTransfer::name))?;
+    let (signals, control) = (Signals::default(), Control::bind(context.clone()).await?);
     let control = shared.control.get_or_init(|| control);
     let launcher = Launcher::new(context, &environment, control, &signals)?;
     let (stragglers, run_stragglers) = Stragglers::new();
@@ -175,6 +178,7 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
         never = run_predecessors => match never {},
         never = lingering::before_stop(context, control) => match never {},
         never = control.serve() => match never {},
+        never = listener_transfer::serve(transfer.as_ref(), context, control) => match never {},
         never = local_socket::serve(context, &environment) => match never {},
         never = check::run(context, environment.processes()) => match never {},
         never = deploy::serve(&launcher, &senders) => match never {},

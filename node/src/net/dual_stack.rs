@@ -57,6 +57,13 @@ pub(crate) fn bind(Binding { address, ipv6_only, is_shared }: Binding) -> io::Re
     Ok(socket.into())
 }
 
+/// As [`bind`], for a socket on which another process has listened.
+pub(crate) fn adopt(socket: &Socket) -> io::Result<std::net::TcpListener> {
+    socket.set_nonblocking(true)?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.try_clone()?.into())
+}
+
 /// Keeps other sockets from a port on all interfaces. The kernel refuses connections there, as at a free port.
 pub(crate) fn occupy(port: u16) -> io::Result<Socket> {
     let socket = platform::bound_socket(bindable((Ipv6Addr::UNSPECIFIED, port).into()), |_| Ok(()))?;

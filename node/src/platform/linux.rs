@@ -1,6 +1,7 @@
 //! The platform functions on Linux.
 
 mod cgroup;
+mod descriptors;
 mod processes;
 
 use std::{
@@ -24,6 +25,7 @@ use procfs::{
 use rustix::net::SendFlags;
 use socket2::SockRef;
 
+pub(crate) use self::descriptors::{bind_abstract_socket, receive_descriptor};
 pub(crate) use self::processes::{
     arguments_of, bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets,
     open_files, parent_of, program_and_variable, program_of, user_of,

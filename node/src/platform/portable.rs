@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     ops::RangeInclusive,
     os::{
-        fd::AsFd,
+        fd::{AsFd, OwnedFd},
         unix::net::{UnixListener, UnixStream},
     },
     path::PathBuf,
@@ -156,6 +156,14 @@ pub(crate) fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
 
 pub(crate) fn ignores_hangup() -> Option<bool> {
     None
+}
+
+pub(crate) fn bind_abstract_socket(_name: &str) -> io::Result<UnixListener> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) fn receive_descriptor(_socket: &impl AsFd, _bytes: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// The socket is a file in the temporary directory. Those of supervisors that have ended are removed here.

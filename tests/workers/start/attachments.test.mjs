@@ -44,6 +44,27 @@ describe("attaching Socket.IO under starling start", { concurrency: 2 }, () => {
     }
   });
 
+  for (const [moment, listening] of [
+    ["when it has served", `server.listen(PORT, () => setTimeout(attach, 300))`],
+    ["in the callback of listen", `server.listen(PORT, "127.0.0.1", attach)`],
+  ]) {
+    test(`no connection is reset or refused if a server attaches ${moment}`, async (t) => {
+      const app = await service(t, `
+        const server = require("http").createServer((_, response) => response.end("page"));
+        const attach = () => greet(require("socket.io")(server), "late");
+        ${listening};`);
+      await app.until(async () => (await page(app.port)) === "page");
+      const results = new Set();
+      let isLinked = false;
+      const visitors = Array.from({ length: 40 }, async () => {
+        while (!isLinked) results.add(await page(app.port));
+      });
+      await linked(app).finally(() => (isLinked = true));
+      await Promise.all(visitors);
+      assert.deepEqual([[...results], (await connected(app, app.port)).seen.hello], [["page"], ["late as a worker"]]);
+    });
+  }
+
   test("the clients of further servers share the rooms, keep their addresses, and pass no check unseen", async (t) => {
     const { cert, key } = issue("127.0.0.1");
     const allowRequest = `({ socket }, done) => done("banned", !socket.remoteAddress.endsWith(".3"))`;

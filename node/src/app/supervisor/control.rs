@@ -172,7 +172,7 @@ impl Control {
         }
     }
 
-    fn execution(&self, token: &str) -> Result<Arc<Members>, &'static str> {
+    pub(super) fn execution(&self, token: &str) -> Result<Arc<Members>, &'static str> {
         let executions = self.executions.lock();
         executions.get(token).and_then(Weak::upgrade).ok_or("its token is unknown")
     }

@@ -44,10 +44,12 @@ pub(super) struct Environment {
     first: PathBuf,
     source: Mutex<Source>,
     omits_preload: AtomicBool,
+    /// The name of the socket of `listener_transfer`.
+    transfer: Option<String>,
 }
 
 impl Environment {
-    pub(super) fn new(launch: Launch) -> io::Result<Environment> {
+    pub(super) fn new(launch: Launch, transfer: Option<String>) -> io::Result<Environment> {
         let first = env::current_dir()?;
         let aliases = directory::aliases(&first);
         let followed = directory::choose(&first, env::var_os("PWD").map(PathBuf::from), &aliases);
@@ -55,7 +57,7 @@ impl Environment {
         let is_ignored = |name: &OsStr| launch.check.is_some() && name.to_str().is_some_and(CheckRun::ignores_variable);
         let variables = env::vars_os().filter(|(name, _)| !is_ignored(name)).collect();
         let source = Mutex::new(Source { folders, variables });
-        Ok(Environment { launch, first, source, omits_preload: AtomicBool::default() })
+        Ok(Environment { launch, first, source, omits_preload: AtomicBool::default(), transfer })
     }
 
     pub(super) fn processes(&self) -> u16 {
@@ -156,6 +158,7 @@ impl Environment {
             command.envs(launch.check.as_ref().map(|_| (format!("STARLING_RUN_CHECK_{name}"), value)));
         }
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
+        command.envs(self.transfer.iter().map(|name| ("STARLING_RUN_TRANSFER", name)));
         add_settings(&mut command, config, launch);
         let port = config.workers.serve_http.then(PrivatePort::reserve).transpose().context("no port is free")?;
         if let Some(port) = &port {
@@ -248,7 +251,7 @@ mod tests {
         let launch = Launch { program: "true".into(), processes, ..Launch::default() };
         let addresses = ["127.0.0.1:1", "127.0.0.1:2"];
         let config = commands::load_start(launch.clone(), addresses, &mut Sources::of_text(None), "").unwrap();
-        let (command, _port) = Environment::new(launch).unwrap().command(&config, "1:token", 0).unwrap();
+        let (command, _port) = Environment::new(launch, None).unwrap().command(&config, "1:token", 0).unwrap();
         let (_, value) = command.as_std().get_envs().find(|(found, _)| *found == name).unwrap();
         value.unwrap().to_str().unwrap().to_owned()
     }

@@ -5,7 +5,7 @@
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, TcpListener},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -26,6 +26,8 @@ pub(crate) struct ApplicationPorts {
     closing: Mutex<()>,
     /// A port whose interfaces the application has yet to choose.
     reserved: parking_lot::Mutex<Option<(u16, Socket)>>,
+    /// The sockets on which processes have listened so far, and whose backlogs the node takes over.
+    offered: parking_lot::Mutex<Vec<Weak<Socket>>>,
 }
 
 /// One such address. A shard keeps its copy of `listener` for as long as it accepts there.
@@ -50,12 +52,26 @@ impl ApplicationPorts {
         self.reserved.lock().as_ref().map(|(port, _)| *port)
     }
 
+    /// Makes [`ApplicationPorts::add`] use this socket for its port, for as long as the caller keeps it.
+    pub(crate) fn offer(&self, socket: &Arc<Socket>) {
+        let mut offered = self.offered.lock();
+        offered.retain(|earlier| earlier.strong_count() > 0);
+        offered.push(Arc::downgrade(socket));
+    }
+
+    fn offered_at(&self, port: u16) -> Option<Arc<Socket>> {
+        let port_of = |socket: &Socket| Some(socket.local_addr().ok()?.as_socket()?.port());
+        self.offered.lock().iter().filter_map(Weak::upgrade).find(|socket| port_of(socket) == Some(port))
+    }
+
     /// Also listens at `binding`, unless the node does so already. Without `may_share`, it needs the port for itself.
     pub(crate) fn add(&self, binding: Binding, may_share: bool) -> io::Result<()> {
         self.reserved.lock().take_if(|(port, _)| *port == binding.address.port());
         if self.open.borrow().iter().all(|own| own.binding != binding) {
-            let listener =
-                Arc::new(dual_stack::bind(Binding { is_shared: binding.is_shared && may_share, ..binding })?);
+            let listener = Arc::new(match self.offered_at(binding.address.port()) {
+                Some(socket) if may_share || !binding.is_shared => dual_stack::adopt(&socket)?,
+                Some(_) | None => dual_stack::bind(Binding { is_shared: binding.is_shared && may_share, ..binding })?,
+            });
             self.open.send_modify(|all| all.push(ApplicationPort { binding, listener }));
         }
         Ok(())

@@ -7,7 +7,7 @@ import { ChildProcess } from "node:child_process";
 import { EventEmitter } from "node:events";
 import http, { type IncomingMessage, type ServerResponse } from "node:http";
 import { Module } from "node:module";
-import { isIP, type Server, type Socket } from "node:net";
+import { isIP, type Server, Socket } from "node:net";
 import type { SecureContextOptions } from "node:tls";
 import { inspect, type InspectOptions } from "node:util";
 import { missingIn } from "./members.js";
@@ -53,6 +53,36 @@ export const requestsCertificates = (server: Server) => ofServer(server).request
 export function closeListener(server: Server): void {
   ofServer(server)._handle?.close();
   ofServer(server)._handle = null;
+}
+
+/** The package works without these: the node then opens a server's port anew. */
+interface Bindings {
+  binding(name: "pipe_wrap"): { Pipe: new (type: number) => IpcPipe; constants: { IPC: number } };
+  binding(name: "stream_wrap"): { WriteWrap: new () => object };
+}
+
+interface IpcPipe {
+  /** Returns 0, or an error number. */
+  writeUtf8String(request: object, text: string, handle: unknown): number;
+}
+
+/**
+ * An unconnected Unix socket that can pass a server's descriptor, which Node.js offers only towards a child process.
+ * `send` returns whether it has done so. Throws if Node.js withholds its bindings, as with `--permission`.
+ */
+export function descriptorChannel(): { socket: Socket; send(text: string, server: Server): boolean } {
+  const [bindings, wasSilent] = [process as unknown as Bindings, process.noDeprecation];
+  // With --pending-deprecation, the application would get a warning for this call.
+  Reflect.set(process, "noDeprecation", true);
+  try {
+    const [{ Pipe, constants }, { WriteWrap }] = [bindings.binding("pipe_wrap"), bindings.binding("stream_wrap")];
+    const handle = new Pipe(constants.IPC);
+    const request = Object.assign(new WriteWrap(), { handle, oncomplete() {} });
+    const send = (text: string, server: Server) => handle.writeUtf8String(request, text, handleOf(server)) === 0;
+    return { socket: new Socket({ handle, manualStart: true } as object), send };
+  } finally {
+    Reflect.set(process, "noDeprecation", wasSilent);
+  }
 }
 
 /** Whether the server's `blockList` refuses this address. */

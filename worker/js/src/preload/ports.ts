@@ -13,6 +13,7 @@ import { Server } from "node:net";
 import { performance, sleep } from "../timers.js";
 import { Binding, emitSoon, type Failure, type Listen, requestsTcpPort, stockListen } from "./binding.js";
 import { followCertificate, resumeTls } from "./https.js";
+import { ListenerTransfer } from "./listener_transfer.js";
 import type { PortState, Requests } from "./requests.js";
 
 /** How long other processes of the application may keep the port before they pass it to the node too. */
@@ -38,6 +39,7 @@ export class Ports {
   readonly #hasOtherSlots: boolean;
   readonly #requests: Requests;
   readonly #rules: PortRules;
+  readonly #transfer: ListenerTransfer;
   readonly #known = new WeakMap<Server, Binding>();
   readonly #open = new Set<Binding>();
   /** The port on which the node listens for this process. */
@@ -49,6 +51,7 @@ export class Ports {
     this.#hasOtherSlots = Number(env.STARLING_RUN_PROCESSES) > 1;
     this.#requests = requests;
     this.#rules = rules;
+    this.#transfer = new ListenerTransfer(env);
     const intercepted = (server: Server, args: unknown[]) => this.#listen(server, args);
     (Server.prototype as { listen: Listen }).listen = function (...args) {
       return intercepted(this, args);
@@ -84,10 +87,11 @@ export class Ports {
   /** Makes the node listen in the server's place. Resolves to the reason if it cannot. */
   async publish(binding: Binding): Promise<string | undefined> {
     const hasSiblings = this.#hasOtherSlots || (cluster.isWorker && !binding.options.exclusive);
+    await this.#passListener(binding);
     const failure = await repeatWhile<string | undefined>(
       (reason) => hasSiblings && /in use/.test(reason ?? ""),
-      () => this.#requests.listen(binding, () => this.divert(binding)),
-    );
+      () => this.#requests.listen(binding, () => this.#vacate(binding)),
+    ).finally(() => this.#transfer.end());
     if (failure) return failure;
     this.#published = binding.requested.port;
     followCertificate(binding.server, (credentials) => this.#requests.certificate(credentials));
@@ -99,8 +103,17 @@ export class Ports {
     await this.#requests.release(port);
   }
 
-  /** Moves a server that listens to a private port. */
+  /** Moves a server that listens to a private port. Its visitors wait for `publish`. */
   async divert(binding: Binding): Promise<void> {
+    await this.#passListener(binding);
+    await this.#vacate(binding);
+  }
+
+  async #passListener({ isDiverted, server }: Binding): Promise<void> {
+    if (!isDiverted && server.listening) await this.#transfer.begin(server);
+  }
+
+  async #vacate(binding: Binding): Promise<void> {
     if (binding.isDiverted || !binding.server.listening) return;
     const failure = await binding.divert(this.host);
     if (failure) throw failure;
@@ -108,6 +121,7 @@ export class Ports {
 
   /** Gives a server the address that it has requested, or else the error. */
   async restore(binding: Binding): Promise<void> {
+    await this.#transfer.end();
     if (!binding.isDiverted || !binding.server.listening) return;
     const failure = await binding.bindAsRequested();
     if (failure) this.#fail(binding, failure);

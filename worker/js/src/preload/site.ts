@@ -240,14 +240,17 @@ export class Site {
     if (this.handoff.mayReceive(binding))
       return this.#serveAsStock("its server listens, but may also get connections from its parent process", server);
     // No client has connected yet to a server that is starting, and none should until it is a worker's.
-    if (binding.isStarting) await this.#ports.divert(binding);
+    if (binding.isStarting && !binding.isDiverted) {
+      void this.#considerLate(server, this.#attachments.first(server)!);
+      await this.#ports.divert(binding);
+    }
     const isNested = this.#claim.isNested && !this.#worker() && !this.#ports.isInherited(binding);
     if (!(await this.#request(isNested ? "nested" : "serving", binding.requested))) return this.#standBy(server);
     if (this.#pages && this.#pages !== binding) await this.#giveBack(this.#pages);
     if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
   }
 
-  /** As `#consider`, for a server that has visitors already. */
+  /** As `#consider`, for a server whose own port is open, so that it may have visitors already. */
   async #considerLate(server: NetServer, io: Server): Promise<void> {
     // The engine of a socket.io before version 3 has no `opts`.
     const release = holdClients(server, prefixOf(io.engine.opts ?? {}));
