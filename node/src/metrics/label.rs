@@ -239,6 +239,8 @@ label! {
         TooManyRooms = "too_many_rooms", "The session is in too many rooms to be recovered.";
         BadToken = "bad_token", "The client's recovery offset was not issued by this cluster.";
         Unreachable = "unreachable", "The node that holds the record or a room did not reply in time.";
+        Unreported = "unreported", "The socket's node and worker were lost together, just after a connect, a join, a leave or a direct event.";
+        Busy = "busy", "The socket's node and worker were lost together, while it got more than 50 direct events or 64 KiB a second.";
     }
 }
 

@@ -49,6 +49,7 @@ pub(super) const FOR_REPLAY: u8 = 16;
 pub(super) const LOCAL: u8 = 2;
 const QUIET: u8 = 1;
 const WITH_STATE: u8 = 2;
+const BUSY: u8 = 4;
 const SUBMIT: u8 = 4;
 const RESUBMIT: u8 = 8;
 
@@ -247,7 +248,7 @@ fn park(fields: &mut Fields) -> Result<Park, FieldError> {
 
 fn report(fields: &mut Fields) -> Result<Command, FieldError> {
     let (socket, serial, flags) = (fields.str()?, fields.u64()?, fields.u8()?);
-    let report = Report { serial, is_quiet: flags & QUIET != 0, park: park(fields)? };
+    let report = Report { serial, is_quiet: flags & QUIET != 0, is_busy: flags & BUSY != 0, park: park(fields)? };
     Ok(Command::Report { socket, report, has_state: flags & WITH_STATE != 0 })
 }
 

@@ -1,7 +1,7 @@
 //! The workers' reports on connected sessions, which stand in for `PARK` if a worker and a node are lost together.
 //!
-//! A worker reports a session that has become quiet to its node and to one other. With the next join, leave or `EMIT`
-//! it withdraws that report on all links. `shard::workers::reporting` compares what the nodes have received.
+//! A worker reports a session to its node and to one other. With the next join, leave or `EMIT` it withdraws that report
+//! on all links, and soon makes another. `shard::workers::reporting` compares what the nodes have received.
 //!
 //! Invariants:
 //! - A node that has an operation of a worker also has that worker's earlier withdrawals.
@@ -36,6 +36,9 @@ pub(crate) struct Report {
     pub(crate) serial: u64,
     /// False for a withdrawal.
     pub(crate) is_quiet: bool,
+    /// Set in a withdrawal after which the worker makes no report, because the session gets too many events.
+    #[serde(default)]
+    pub(crate) is_busy: bool,
     pub(crate) park: Park,
 }
 
@@ -52,6 +55,10 @@ impl Evidence {
         let reports = self.report.into_iter().chain(other.report);
         let report = reports.max_by_key(|it| (it.serial, it.is_quiet, it.park.state.len()));
         Evidence { report, changed_us: self.changed_us.max(other.changed_us) }
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.is_busy)
     }
 
     /// The report, unless it was withdrawn or the session has changed after the time of its record.
@@ -235,7 +242,7 @@ mod tests {
     }
 
     fn note(node: &mut Reports, serial: u64, is_quiet: bool, state: Option<&'static str>) {
-        let report = Report { serial, is_quiet, park: park(1, 1, state.unwrap_or_default()) };
+        let report = Report { serial, is_quiet, is_busy: false, park: park(1, 1, state.unwrap_or_default()) };
         node.note(WORKER, "ann", report, state.is_some(), 0);
     }
 

@@ -3,6 +3,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Server } from "socket.io";
 
+/** More than a worker reports in a second. */
+const TICK = "x".repeat(70_000);
 const io = new Server(8080);
 const socketOf = (id) => io.sockets.sockets.get(id);
 const actions = {
@@ -15,8 +17,8 @@ const actions = {
   send: (id, text) => socketOf(id).emit("text", text),
   broadcast: (text) => io.to("private").emit("text", text),
   stream(id) {
-    socketOf(id).emit("tick");
-    setInterval(() => socketOf(id)?.emit("tick"), 50);
+    socketOf(id).emit("tick", TICK);
+    setInterval(() => socketOf(id)?.emit("tick", TICK), 200);
   },
   /** Lets a second of this process's own time pass, and some more for the nodes. */
   async rest() {

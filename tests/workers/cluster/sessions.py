@@ -5,13 +5,14 @@ import asyncio
 import socketio
 import uvicorn
 
+TICK = "x" * 70_000
 sio = socketio.AsyncServer(async_mode="asgi")
 
 
 async def tick(sid: str) -> None:
     while sio.rooms(sid):
-        await sio.emit("tick", to=sid)
-        await asyncio.sleep(0.05)
+        await sio.emit("tick", TICK, to=sid)
+        await asyncio.sleep(0.2)
 
 
 @sio.event
@@ -29,7 +30,7 @@ async def do(_sender: str, name: str, args: list[str]) -> object:
         case "broadcast", text:
             await sio.emit("text", text, to="private")
         case "stream", sid:
-            await sio.emit("tick", to=sid)
+            await sio.emit("tick", TICK, to=sid)
             sio.start_background_task(tick, sid)
         case ("rest",):
             for _ in range(15):

@@ -171,9 +171,12 @@ impl<'a> Worker<'a> {
             match search {
                 Search::Found(park) => return self.collect_after_loss(claimed, park, node).await,
                 Search::Undecided if clock::now() < began + LOSS_TIMEOUT => sleep(LOSS_RETRY).await,
+                Search::Missing(why) if is_overdue => return Err(why),
                 Search::Undecided | Search::Failed if is_overdue => return Err(why),
                 // The socket's node may be about to write a newer record.
-                Search::Undecided | Search::Failed => sleep(if may_be_lost { LOSS_RETRY } else { RETRY }).await,
+                Search::Undecided | Search::Missing(_) | Search::Failed => {
+                    sleep(if may_be_lost { LOSS_RETRY } else { RETRY }).await;
+                }
             }
             *claimed = self.session(claim.read(self).await?)?;
         }

@@ -29,9 +29,10 @@ export class HeldSessions {
   readonly #byId = new Map<string, Socket>();
   #bytes = 0;
 
-  constructor(cluster: Cluster) {
+  /** `saveState` calls `noteSaved` if a socket's state has changed. */
+  constructor(cluster: Cluster, saveState: (socket: Socket) => void) {
     this.#cluster = cluster;
-    this.#reports = new Reports(cluster);
+    this.#reports = new Reports(cluster, saveState);
   }
 
   addLink(link: Link): void {
@@ -41,7 +42,7 @@ export class HeldSessions {
   open(socket: Socket, claim: number): void {
     const id = connectionOf(socket).entry(socket.nsp.name)?.id ?? socket.id;
     const { link } = connectionOf(socket);
-    this.#sessions.set(socket, { id, link, claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
+    this.#sessions.set(socket, { id, socket, link, claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
     this.#byId.set(id, socket);
   }
 
@@ -61,7 +62,7 @@ export class HeldSessions {
     const held = this.#sessions.get(socket);
     if (!held) return;
     held.changes++;
-    this.#reports.noteChange(held, false);
+    this.#reports.noteChange(held);
   }
 
   noteSaved(socket: Socket, state: string): void {
@@ -76,9 +77,10 @@ export class HeldSessions {
     const position = this.#cluster.sendEmit(link, frames.emit(conn, held.id, held.last, packet));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
-    this.#reports.noteChange(held, true);
+    const bytes = sizeOf(packet);
+    this.#reports.noteEmit(held, bytes);
     connectionOf(socket).noteOutput();
-    this.#count(held, sizeOf(packet));
+    this.#count(held, bytes);
     const most = Math.min(SESSION_BYTES_MAX, this.#bytes > KEPT_BYTES ? KEPT_BYTES / this.#sessions.size : Infinity);
     if (held.bytes > most) this.#dropWhile(held, () => held.bytes > 0.75 * most);
   }

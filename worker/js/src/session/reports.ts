@@ -1,22 +1,26 @@
-// Reports each quiet session to a second node, its backup, so that it survives the loss of this worker with its node.
+// Reports each session to a second node, its backup, so that it survives the loss of this worker with its node.
 //
-// Invariant: after a join, a leave or an emit, every link carries the withdrawal before any later frame. A busy session
-// has no report, and so costs no frames.
+// Invariants:
+// - After a join, a leave or an emit, every link carries the withdrawal before any later frame.
+// - A report has the socket's `data` as it was after the last emit that the report covers.
+// - A session above the limits of `ReportRate` is busy. It has no report, and so costs no frames.
 
+import type { Socket } from "socket.io";
 import type { Cluster } from "../link/cluster.js";
 import type { Link } from "../link/link.js";
 import { onTick } from "../link/ticks.js";
+import { performance, soon } from "../timers.js";
 import { frames, type SessionReport } from "../wire/outbound.js";
 import { type Packet, sizeOf } from "../wire/packet.js";
+import { BYTES_PER_SECOND, ReportRate } from "./report_rate.js";
 
-/** A session is reported at this tick after its last change. */
+/** A session is reported at this tick after its start, its last join or leave, or its last emit above the limits. */
 const QUIET_TICKS = 3;
-/** The most bytes of events that are copied with one report. A client that lacks earlier ones gets a new session. */
-const COPY_BYTES_MAX = 64 * 1024;
 
 export interface Session extends SessionReport {
   /** The id under which the nodes know the socket. It differs if the workers have once recovered the session. */
   readonly id: string;
+  readonly socket: Socket;
   readonly link: Link;
   /** The events that the client may not have received. */
   emits: { position: number; previous: number; packet: Packet }[];
@@ -28,6 +32,9 @@ interface Status {
   /** That of the last report or withdrawal, or 0. */
   serial: number;
   isReported: boolean;
+  /** Whether the nodes know that the limits are why it has no report. */
+  isBusy: boolean;
+  readonly rate: ReportRate;
   dueTick: number;
   backup: Link | undefined;
   backupHasState: boolean;
@@ -37,8 +44,11 @@ interface Status {
 
 export class Reports {
   readonly #cluster: Cluster;
+  readonly #saveState: (socket: Socket) => void;
   readonly #statuses = new Map<Session, Status>();
   readonly #pending = new Set<Status>();
+  /** The sessions with an emit since the last microtask. */
+  readonly #emitted = new Set<Status>();
   /** Spreads the workers over the nodes. One worker has few backups, so that its frames share writes. */
   readonly #choice = Math.random();
   /** The links whose nodes take reports, and those of them that were fit to be backups at the last tick. */
@@ -48,8 +58,10 @@ export class Reports {
   #ticks = 0;
   #serial = 0;
 
-  constructor(cluster: Cluster) {
+  /** `saveState` calls `save` if a socket's state has changed. */
+  constructor(cluster: Cluster, saveState: (socket: Socket) => void) {
     this.#cluster = cluster;
+    this.#saveState = saveState;
   }
 
   /** The node may have missed withdrawals, and may even have recovered some of these sessions. */
@@ -57,7 +69,7 @@ export class Reports {
     this.#dropEndedLinks();
     this.#links.push(link);
     for (const { session, serial } of this.#statuses.values())
-      if (serial > 0) link.send(frames.report(session, serial, false));
+      if (serial > 0) link.send(frames.report(session, serial, "withdrawn"));
   }
 
   /** Takes a session's new state. It is reported from the first one on. */
@@ -69,18 +81,23 @@ export class Reports {
     if (status.isReported && status.backup) this.#report(status, status.backup);
   }
 
-  /** Must directly follow a join, a leave or an emit. With `lazy`, only the backup gets the withdrawal at once. */
-  noteChange(session: Session, lazy: boolean): void {
+  /** Must directly follow a join or a leave. */
+  noteChange(session: Session): void {
     const status = this.#statuses.get(session);
     if (!status) return;
     status.dueTick = this.#ticks + QUIET_TICKS;
-    if (!status.isReported) return;
-    status.isReported = false;
-    status.serial = ++this.#serial;
-    this.#pending.add(status);
-    const frame = frames.report(session, status.serial, false);
-    for (const link of this.#share(frame))
-      link.send(frame, false, lazy && link !== status.backup ? this.#cluster.holdMs : 0);
+    if (status.isReported) this.#withdraw(status, false);
+  }
+
+  /** Must directly follow an emit. The next report waits for the calling code, which may still change `data`. */
+  noteEmit(session: Session, bytes: number): void {
+    const status = this.#statuses.get(session);
+    if (!status) return;
+    if (status.isReported) this.#withdraw(status, true);
+    if (this.#links.length < 2) return;
+    status.rate.add(bytes);
+    if (this.#emitted.size === 0) soon(this.#renew);
+    this.#emitted.add(status);
   }
 
   /** A session that is not parked has moved to another worker. */
@@ -89,13 +106,41 @@ export class Reports {
     if (!status) return;
     this.#statuses.delete(session);
     this.#pending.delete(status);
+    this.#emitted.delete(status);
     if (status.serial > 0 && !isParked) {
-      const frame = frames.report(session, ++this.#serial, false, "");
+      const frame = frames.report(session, ++this.#serial, "withdrawn", "");
       for (const link of this.#share(frame)) link.send(frame);
     }
     if (this.#statuses.size > 0) return;
     this.#stopTicks?.();
     this.#stopTicks = undefined;
+  }
+
+  /** With `lazy`, only the backup gets the withdrawal at once. */
+  #withdraw(status: Status, lazy: boolean): void {
+    status.isReported = false;
+    status.serial = ++this.#serial;
+    this.#pending.add(status);
+    const frame = frames.report(status.session, status.serial, status.isBusy ? "busy" : "withdrawn");
+    for (const link of this.#share(frame))
+      link.send(frame, false, lazy && link !== status.backup ? this.#cluster.holdMs : 0);
+  }
+
+  readonly #renew = (): void => {
+    const now = performance.now();
+    for (const status of this.#emitted) {
+      this.#emitted.delete(status);
+      const { backup, rate, state } = status;
+      if (!rate.admits(now) || state.length > BYTES_PER_SECOND) this.#postpone(status);
+      else if (status.dueTick <= this.#ticks && backup && this.#fit.includes(backup)) this.#saveAndReport(status, backup);
+    }
+  };
+
+  #postpone(status: Status): void {
+    status.dueTick = this.#ticks + QUIET_TICKS;
+    if (status.isBusy) return;
+    status.isBusy = true;
+    this.#withdraw(status, true);
   }
 
   /** As `Cluster.share`, for the nodes that take reports. Those with carried links all do. */
@@ -110,6 +155,8 @@ export class Reports {
       state: "",
       serial: 0,
       isReported: false,
+      isBusy: false,
+      rate: new ReportRate(),
       dueTick: this.#ticks + QUIET_TICKS,
       backup: undefined,
       backupHasState: false,
@@ -136,9 +183,7 @@ export class Reports {
     if (this.#links.length < 2) return;
     for (const status of this.#pending) {
       const backup = status.dueTick <= this.#ticks && this.#backupFor(status);
-      if (!backup) continue;
-      this.#pending.delete(status);
-      this.#report(status, backup);
+      if (backup) this.#saveAndReport(status, backup);
     }
   }
 
@@ -148,28 +193,38 @@ export class Reports {
     return others[Math.floor(this.#choice * others.length)];
   }
 
+  #saveAndReport(status: Status, backup: Link): void {
+    const { state, session } = status;
+    if (session.last !== status.copied) this.#saveState(session.socket);
+    // A listener for the warning about unsaved data may have disconnected the socket.
+    if (!this.#pending.delete(status)) return;
+    if (status.state !== state) status.rate.add(status.state.length);
+    this.#report(status, backup);
+  }
+
   #report(status: Status, backup: Link): void {
     const { session } = status;
     const isSame = backup === status.backup;
     copyEmits(session, backup, isSame ? status.copied : 0);
     status.serial = ++this.#serial;
-    const frame = frames.report(session, status.serial, true);
+    const frame = frames.report(session, status.serial, "quiet");
     // The socket's own node announces every change from now on.
     session.link.send(frame);
-    backup.send(isSame && status.backupHasState ? frame : frames.report(session, status.serial, true, status.state));
+    backup.send(isSame && status.backupHasState ? frame : frames.report(session, status.serial, "quiet", status.state));
     status.backup = backup;
     status.copied = session.last;
     status.isReported = status.backupHasState = true;
+    status.isBusy = false;
   }
 }
 
-/** Copies the newest events after a position. */
+/** Copies the newest events after a position. A client that lacks earlier ones gets a new session. */
 function copyEmits({ id, emits }: Session, backup: Link, after: number): void {
   let first = emits.length;
   for (let bytes = 0; first > 0; first--) {
     const { position, packet } = emits[first - 1]!;
     bytes += sizeOf(packet);
-    if (position <= after || bytes > COPY_BYTES_MAX) break;
+    if (position <= after || bytes > BYTES_PER_SECOND) break;
   }
   for (const { position, previous, packet } of emits.slice(first))
     backup.send(frames.at(position, frames.emit(0, id, previous, packet)));

@@ -16,6 +16,7 @@ import { decodeState, encodeState, isSameData } from "./state.js";
 const STEPS = 9;
 const STEP_MS = 100;
 const ROUND_MS = STEPS * STEP_MS;
+const RECENT_HANDLERS = { handler: ROUND_MS };
 
 interface Saved {
   readonly socket: Socket;
@@ -75,10 +76,18 @@ export class Saver {
     this.#awaitingHandlers.add(socket);
     // The calling handler counts as work only when it has returned its promise.
     soon(async () => {
-      await connectionOf(socket).work.idle({ handler: ROUND_MS }, ROUND_MS, performance.now());
+      await connectionOf(socket).work.idle(RECENT_HANDLERS, ROUND_MS, performance.now());
       this.#awaitingHandlers.delete(socket);
       this.saveChange(socket);
     });
+  }
+
+  /** Saves a change at once, and again after the running handlers, which may count the event after an `await`. */
+  saveAfterEmit(socket: Socket): void {
+    const saved = this.#saved.get(socket);
+    if (!saved) return;
+    this.#saveIfChanged(saved);
+    if (connectionOf(socket).work.has(RECENT_HANDLERS)) this.saveAfterHandlers(socket);
   }
 
   /** Notes a change of the state outside `socket.data`. */

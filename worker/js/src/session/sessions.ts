@@ -89,7 +89,7 @@ export class Sessions {
 
   constructor(options: SessionOptions) {
     this.#options = options;
-    this.held = new HeldSessions(options.cluster);
+    this.held = new HeldSessions(options.cluster, (socket) => this.saver.saveAfterEmit(socket));
     this.#properties = options.resume ? new Properties(options.report) : undefined;
     this.saver = new Saver(this.held, this.#identities, this.#properties, options.report);
     this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close });

@@ -16,7 +16,7 @@ export const SESSION = 2;
 /** The flag of `toAll` for frames that the home node applies too. */
 export const WITH_HOME = 2;
 /** The flags of `report`. */
-const QUIET = 1;
+const REPORT_FLAGS = { withdrawn: 0, quiet: 1, busy: 4 };
 const WITH_STATE = 2;
 /** The keys of HELLO that never change. A node of 0.7.0 takes a worker without one of them for an older one. */
 const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
@@ -211,8 +211,9 @@ export const frames = {
       .bytes(state)
       .finish(),
   /** Without `state`, the node keeps the previous one. */
-  report({ id, claim, last, changes }: SessionReport & { id: string }, serial: number, quiet: boolean, state?: string) {
-    const flags = (quiet ? QUIET : 0) | (state === undefined ? 0 : WITH_STATE);
+  report(session: SessionReport & { id: string }, serial: number, kind: keyof typeof REPORT_FLAGS, state?: string) {
+    const { id, claim, last, changes } = session;
+    const flags = REPORT_FLAGS[kind] | (state === undefined ? 0 : WITH_STATE);
     w.begin(113).str(id).u64(serial).u8(flags).u64(claim).u64(last).u32(changes);
     return w.str(state ?? "").finish();
   },

@@ -265,6 +265,8 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
                     await wake.wait()
                     timer.cancel()
                     wake.clear()
+                if link.recovers and await _renew_reports(worker):
+                    wake.set()
                 with worker.lock:
                     output = link.take_output()
                 writer.write(output)
@@ -288,6 +290,19 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
         link.on_output = link.on_failure = lambda: None
         writing.cancel()
         writer.transport.abort()
+
+
+async def _renew_reports(worker: Worker) -> bool:
+    """Adds the reports to the write that has their events. Returns whether later emits need another write."""
+    with worker.lock:
+        renewals = worker.sockets.reports.renewals()
+    if not renewals:
+        return False
+    # `emit` yields once, and the code after it may still change the session.
+    await asyncio.sleep(0)
+    with worker.lock:
+        worker.sockets.sessions.renew_reports(renewals)
+        return bool(worker.sockets.reports.renewals())
 
 
 async def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:

@@ -322,6 +322,8 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
                 if not link.urgent:
                     idle.acquire(timeout=link.hold)
                 with worker.lock:
+                    if link.recovers:
+                        worker.sockets.sessions.renew_reports(worker.sockets.reports.renewals())
                     if not idle.locked():
                         idle.acquire()
                     output = link.take_output()

@@ -156,7 +156,7 @@ impl ClaimedSession {
         }
         // The worker went on after its last frame to another node, so a withdrawal may be missing.
         if self.token.of(owner) > spans().map(|span| span.upto).fold(park.last, u64::max) {
-            return Err(RecoveryResult::Unreachable);
+            return Err(RecoveryResult::Unreported);
         }
         self.trail.note_emit(owner, 0, park.last);
         self.trail.save(park.state);

@@ -10,6 +10,7 @@ use mesh::{NodeId, RequestError};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    metrics::RecoveryResult,
     runtime::clock,
     shard::{context::Context, recovery::missed::ClaimedSession},
     state::peer_call::json,
@@ -49,6 +50,8 @@ pub(crate) enum Search {
     Found(Park),
     /// A node has not replied, or the worker does not count as lost yet.
     Undecided,
+    /// All nodes have replied, and have no valid report, for this reason.
+    Missing(RecoveryResult),
     Failed,
 }
 
@@ -99,10 +102,12 @@ pub(crate) async fn find(context: &Context, claimed: &ClaimedSession, lost: Node
     let Some(replies) = replies.into_iter().collect::<Option<Vec<Reply>>>() else { return Search::Failed };
     let has_worker = replies.iter().any(|reply| reply.has_worker);
     let evidence = replies.into_iter().map(|reply| reply.evidence).fold(Evidence::default(), Evidence::merge);
+    let why = if evidence.is_busy() { RecoveryResult::Busy } else { RecoveryResult::Unreported };
     match claimed.matching_report(evidence) {
         Some(_) if has_worker => Search::Undecided,
         Some(park) => Search::Found(park),
-        None => Search::Failed,
+        None if has_worker && why == RecoveryResult::Unreported => Search::Failed,
+        None => Search::Missing(why),
     }
 }
 

@@ -149,8 +149,8 @@ class Connection:
     """When each running handler was started, inside the job or outside."""
     last_join: float | None = None
     """When a join was last announced for a replay, until `SETTLED` is sent."""
-    has_changed_rooms: bool = False
-    """A socket has joined or left a room, and its session is saved when the running handlers end."""
+    awaits_save: bool = False
+    """A socket has joined or left a room or got an event, and its session is saved when the running handlers end."""
     restoring: Restore | None = None
     """Set while the connect handler of a resumed or recovered socket runs."""
     saved_identity: Identity | None = None

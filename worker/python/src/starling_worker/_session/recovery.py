@@ -56,7 +56,7 @@ class Recovery:
             frame = outgoing.emit(connection.conn, socket.sid, session.last, packet)
             previous, session.last = session.last, self._links.send_one(connection.link, frame)
             self._keep(session, Emitted(session.last, previous, packet))
-            self._reports.note_change(socket, lazy=True)
+            self._reports.note_emit(socket, packet.size)
 
     def change_room(self, socket: Socket, room: str, joins: bool, is_needless: bool = False) -> None:
         session, connection = socket.recoverable, socket.connection
@@ -73,11 +73,11 @@ class Recovery:
 
     def count_change(self, socket: Socket) -> None:
         """Records that a join or a leave was sent to the socket's node."""
-        socket.connection.has_changed_rooms = True
+        socket.connection.awaits_save = True
         socket.connection.link.changes += 1
         if socket.recoverable:
             socket.recoverable.changes += 1
-            self._reports.note_change(socket, lazy=False)
+            self._reports.note_change(socket)
 
     def admitted(self, socket: Socket) -> None:
         if session := socket.recoverable:

@@ -1,21 +1,27 @@
-"""Reports each quiet session to a second node, its backup, so that it survives the loss of this worker with its node.
+"""Reports each session to a second node, its backup, so that it survives the loss of this worker with its node.
 
-Invariant: after a join, a leave or an emit, every link carries the withdrawal before any later frame. A busy session
-has no report, and so costs no frames.
+Invariants:
+- After a join, a leave or an emit, every link carries the withdrawal before any later frame.
+- A report has the socket's session as it was after the last emit that the report covers.
+- A session above the limits of `ReportRate` is busy. It has no report, and so costs no frames.
 """
 
 import secrets
-from dataclasses import dataclass
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
 
 from .._link.link import Link, hold_seconds
 from .._link.links import Links
 from .._wire import outgoing
 from .connection import Recoverable, Socket
+from .report_rate import BYTES_PER_SECOND, ReportRate
 
-# A session is reported at this tick after its last change.
+# A session is reported at this tick after its start, its last join or leave, or its last emit above the limits.
 _QUIET_TICKS = 3
-# The most bytes of events that are copied with one report. A client that lacks earlier ones gets a new session.
-_COPY_BYTES = 64 << 10
+
+# Calls `note_saved` if a socket's state has changed.
+SaveState = Callable[[Socket], None]
 
 
 @dataclass(eq=False, slots=True)
@@ -26,6 +32,9 @@ class _Status:
     serial: int = 0
     """That of the last report or withdrawal."""
     is_reported: bool = False
+    is_busy: bool = False
+    """Whether the nodes know that the limits are why it has no report."""
+    rate: ReportRate = field(default_factory=ReportRate)
     backup: Link | None = None
     backup_has_state: bool = False
     copied: int = 0
@@ -33,7 +42,11 @@ class _Status:
 
     def frame(self, quiet: bool, state: bytes | None = None) -> bytes:
         counts = self.session.claim, self.session.last, self.session.changes
-        return outgoing.report(self.socket.sid, self.serial, quiet, counts, state)
+        return outgoing.report(self.socket.sid, self.serial, quiet, counts, state, self.is_busy)
+
+
+# The sessions that await a report, each with the position of its last emit.
+Renewals = list[tuple[_Status, int]]
 
 
 class Reports:
@@ -43,6 +56,8 @@ class Reports:
         self._open_links = links
         self._statuses: dict[Socket, _Status] = {}
         self._pending: set[_Status] = set()
+        # The sessions with an emit that `renew` has yet to consider.
+        self._emitted: set[_Status] = set()
         # Spreads the workers over the nodes. One worker has few backups, so that its frames share writes.
         self._choice = secrets.randbits(16)
         # The links that have had their `WELCOME`, and those of them that were fit to be backups at the last tick.
@@ -68,22 +83,47 @@ class Reports:
             self._statuses[socket] = _Status(socket, socket.recoverable, self._ticks + _QUIET_TICKS)
             self._pending.add(self._statuses[socket])
 
-    def note_change(self, socket: Socket, lazy: bool) -> None:
-        """Must directly follow a join, a leave or an emit. With `lazy`, only the backup gets the withdrawal at once."""
+    def note_change(self, socket: Socket) -> None:
+        """Must directly follow a join or a leave."""
         if status := self._statuses.get(socket):
             status.due_tick = self._ticks + _QUIET_TICKS
             if status.is_reported:
                 self._pending.add(status)
-                self._withdraw(status, lazy)
+                self._withdraw(status, lazy=False)
+
+    def note_emit(self, socket: Socket, size: int) -> None:
+        """Must directly follow an emit. The report waits for `renew`, because the caller may change its session."""
+        if status := self._statuses.get(socket):
+            if status.is_reported:
+                self._pending.add(status)
+                self._withdraw(status, lazy=True)
+            if len(self._links) > 1:
+                status.rate.add(size)
+                self._emitted.add(status)
+
+    def renewals(self) -> Renewals:
+        return [(status, status.session.last) for status in self._emitted]
+
+    def renew(self, renewals: Renewals, save: SaveState) -> None:
+        """Reports those sessions again that have had no further emit, because their emitting code has continued."""
+        for status, last in renewals:
+            if status.session.last != last or status not in self._emitted:
+                continue
+            self._emitted.remove(status)
+            if not status.rate.admits(time.monotonic()) or len(status.socket.state or b"") > BYTES_PER_SECOND:
+                self._postpone(status)
+            elif status.due_tick <= self._ticks and status.backup and status.backup in self._fit:
+                self._save_and_report(status, status.backup, save)
 
     def forget(self, socket: Socket, is_parked: bool) -> None:
         """A session that is not parked has moved to another worker."""
         if status := self._statuses.pop(socket, None):
             self._pending.discard(status)
+            self._emitted.discard(status)
             if status.serial and not is_parked:
                 self._withdraw(status, lazy=False, state=b"")
 
-    def tick(self) -> None:
+    def tick(self, save: SaveState) -> None:
         self._ticks += 1
         self._links = [link for link in self._open_links if link in self._links]
         fit = [link for link in self._links if link.ready and not link.silent and not link.draining]
@@ -92,10 +132,15 @@ class Reports:
         self._fit = fit
         if len(self._links) < 2:
             return
-        for status in [each for each in self._pending if each.due_tick <= self._ticks]:
+        for status in [each for each in self._pending - self._emitted if each.due_tick <= self._ticks]:
             if backup := self._backup_for(status):
-                self._pending.remove(status)
-                self._report(status, backup)
+                self._save_and_report(status, backup, save)
+
+    def _postpone(self, status: _Status) -> None:
+        status.due_tick = self._ticks + _QUIET_TICKS
+        if not status.is_busy:
+            status.is_busy = True
+            self._withdraw(status, lazy=True)
 
     def _backup_for(self, status: _Status) -> Link | None:
         if status.backup in self._fit:
@@ -104,6 +149,7 @@ class Reports:
         return others[self._choice % len(others)] if others else None
 
     def _withdraw(self, status: _Status, lazy: bool, state: bytes | None = None) -> None:
+        """With `lazy`, only the backup gets the withdrawal at once."""
         self._serial += 1
         status.serial, status.is_reported = self._serial, False
         frame = status.frame(quiet=False, state=state)
@@ -111,12 +157,21 @@ class Reports:
             if link in self._links:
                 link.send(frame, hold_seconds(len(self._links)) if lazy and link is not status.backup else 0)
 
+    def _save_and_report(self, status: _Status, backup: Link, save: SaveState) -> None:
+        socket, state = status.socket, status.socket.state
+        if status.session.last != status.copied:
+            save(socket)
+        if socket.state is not state:
+            status.rate.add(len(socket.state or b""))
+        self._pending.discard(status)
+        self._report(status, backup)
+
     def _report(self, status: _Status, backup: Link) -> None:
         if backup is not status.backup:
             status.backup, status.backup_has_state, status.copied = backup, False, 0
         _copy_emits(status, backup)
         self._serial += 1
-        status.serial, status.is_reported = self._serial, True
+        status.serial, status.is_reported, status.is_busy = self._serial, True, False
         frame = status.frame(quiet=True)
         # The socket's own node announces every change from now on.
         status.socket.connection.link.send(frame)
@@ -125,11 +180,11 @@ class Reports:
 
 
 def _copy_emits(status: _Status, backup: Link) -> None:
-    """Copies the newest events that the backup lacks."""
+    """Copies the newest events that the backup lacks. A client that lacks earlier ones gets a new session."""
     frames, size = [], 0
     for position, previous, packet in reversed(status.session.unconfirmed):
         size += packet.size
-        if position <= status.copied or size > _COPY_BYTES:
+        if position <= status.copied or size > BYTES_PER_SECOND:
             break
         frames.append(outgoing.position(position) + outgoing.emit(0, status.socket.sid, previous, packet))
     for frame in reversed(frames):

@@ -10,7 +10,7 @@ from .._wire import state as _state
 from .._wire.incoming import Restore
 from . import flask_session
 from .connection import Admission, Connection, Socket
-from .reports import Reports
+from .reports import Renewals, Reports
 
 # A task can keep a session and change it at any time, so each tick also compares this many idle connections.
 _SWEEP = 250
@@ -53,7 +53,15 @@ class Sessions:
         self._touched.update([each for each in touched if each.handlers or each.running])
         for connection in due:
             self.save(connection)
-        self._reports.tick()
+        self._reports.tick(self._save_after_emit)
+
+    def renew_reports(self, renewals: Renewals) -> None:
+        self._reports.renew(renewals, self._save_after_emit)
+
+    def _save_after_emit(self, socket: Socket) -> None:
+        """Saves a change at once, and again after the running handlers, which may count the event only later."""
+        self.save(socket.connection)
+        socket.connection.awaits_save = True
 
     def save(self, connection: Connection) -> None:
         """Sends each state that has changed. What a disconnect handler does to a session is not saved."""
@@ -71,8 +79,8 @@ class Sessions:
 
     def save_after_handlers(self, connection: Connection) -> None:
         """A handler often records a room in the session. After a crash, the socket should have both or neither."""
-        if connection.has_changed_rooms and not connection.handlers:
-            connection.has_changed_rooms = False
+        if connection.awaits_save and not connection.handlers:
+            connection.awaits_save = False
             self.save(connection)
 
     def encode(self, socket: Socket) -> bytes:

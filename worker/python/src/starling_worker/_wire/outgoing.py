@@ -35,6 +35,7 @@ _WITH_HOME = 2
 _ABORT = 1
 _QUIET = 1
 _WITH_STATE = 2
+_BUSY = 4
 
 PING = frame(86)
 READY = frame(90)
@@ -216,10 +217,10 @@ def park(namespace: str, sid: str, claim: int, last: int, changes: int, state: b
     return frame(93, text(namespace), text(sid), u64(claim), u64(last), u32(changes % 2**32), blob(state))
 
 
-def report(sid: str, serial: int, quiet: bool, counts: tuple[int, int, int], state: bytes | None) -> bytes:
+def report(sid: str, serial: int, quiet: bool, counts: tuple[int, int, int], state: bytes | None, busy: bool) -> bytes:
     """`counts` are the three numbers of `park`. Without `state`, the node keeps the previous one."""
     claim, last, changes = counts
-    flags = (_QUIET if quiet else 0) | (0 if state is None else _WITH_STATE)
+    flags = (_QUIET if quiet else 0) | (0 if state is None else _WITH_STATE) | (_BUSY if busy else 0)
     return frame(113, text(sid), _REPORT.pack(serial, flags, claim, last, changes % 2**32), blob(state or b""))
 
 
