@@ -34,6 +34,20 @@ earlier chart, so no template relies on a default of `application`.
 {{- end -}}
 {{- end -}}
 
+{{/* A StatefulSet starts a pod's successor only after the pod has ended. */}}
+{{- define "starling.checkLinger" -}}
+{{- $application := .Values.application | default dict -}}
+{{- $limits := list ((.Values.config.drain).linger | default 0) -}}
+{{- range concat ($application.env | default list) (.Values.extraEnv | default list) -}}
+  {{- if eq .name "STARLING_DRAIN__LINGER" }}{{ $limits = append $limits .value }}{{ end -}}
+{{- end -}}
+{{- $lingers := regexMatch "(^| )--linger($|[ =])" (join " " ($application.flags | default list)) -}}
+{{- range $limits }}{{ $lingers = or $lingers (not (regexMatch "^0+[a-z]*$" (toString .))) }}{{ end -}}
+{{- if $lingers -}}
+  {{- fail "a pod of this StatefulSet must not linger at SIGTERM, because its successor would wait for it: remove --linger and drain.linger, or use a Deployment" -}}
+{{- end -}}
+{{- end -}}
+
 {{/*
 The drain.window that fits the grace period, in place of the 2 s of `starling start`. A node refuses a window that leaves
 less than 30 s beside its delay and handover, so this is empty if the values set those in a way that it cannot read.

@@ -1,4 +1,5 @@
 {{- include "starling.checkApplication" . -}}
+{{- include "starling.checkLinger" . -}}
 {{- $name := include "starling.name" . -}}
 {{- $application := empty (.Values.application).image | ternary dict .Values.application -}}
 {{- /*

@@ -14,7 +14,7 @@ const KEYS: &str = "k8s/chart/files/config-keys.txt";
 const REFERENCE: &str = "docs/reference/configuration-keys.md";
 
 /// Mistakes in the values, each with a text that the error must contain.
-const REFUSED: [(&str, &str); 22] = [
+const REFUSED: [(&str, &str); 25] = [
     ("replicaCount=3", "replicaCount"),
     ("replicas=three", "replicas"),
     ("image.tags=1", "tags"),
@@ -34,6 +34,9 @@ const REFUSED: [(&str, &str); 22] = [
     ("config.auth.jwt=true", "config.auth.jwt is a table"),
     ("config.drain.grace=10m", "use the value terminationGracePeriodSeconds"),
     ("preStopSeconds=70,terminationGracePeriodSeconds=70", "includes preStopSeconds"),
+    ("config.drain.linger=2h", "must not linger"),
+    ("application.flags={--linger=2h}", "must not linger"),
+    ("extraEnv[0].name=STARLING_DRAIN__LINGER,extraEnv[0].value=2h", "must not linger"),
     ("service.type=LoadBalancer", "needs config.auth"),
     ("ingress.enabled=true,config.auth.anonymous=true", "needs ingress.host"),
     ("autoscaling.enabled=true,autoscaling.maxReplicas=2", "exceeds autoscaling.maxReplicas"),
