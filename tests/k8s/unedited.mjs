@@ -19,6 +19,7 @@ import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
  * @property {string[]} [replay] The events of `--replay`.
  * @property {boolean} [balance] The chart's value of that name.
  * @property {boolean} [isReadOnly] Whether the root of the Deployment's container is read-only.
+ * @property {number} [lingerS] The Deployment's `--linger`, in seconds.
  * @property {Record<string, string>} [variables] Further variables of the application's container.
  */
 
@@ -80,8 +81,12 @@ export class Unedited extends Installation {
     const { initContainers, containers } = spec.template.spec;
     spec.replicas = this.replicas;
     initContainers[0].image = this.settings.cluster.images.current;
-    const { replay = [], isReadOnly } = this.#release;
+    const { replay = [], isReadOnly, lingerS } = this.#release;
     containers[0].command.splice(-1, 0, ...FLAGS, ...replay.map((name) => `--replay=${name}`));
+    if (lingerS) {
+      containers[0].command.splice(-1, 0, `--linger=${lingerS}s`);
+      spec.template.spec.terminationGracePeriodSeconds = lingerS + 60;
+    }
     if (isReadOnly) {
       containers[0].securityContext = { readOnlyRootFilesystem: true };
       containers[0].volumeMounts.push({ name: "writable", mountPath: WRITABLE });

@@ -88,6 +88,44 @@ async function addHistoryUnderReadOnlyRoot(installation) {
   check(log.includes(`the history is in ${WRITABLE}/store`), "the history is in that folder");
 }
 
+/**
+ * Connects a player, and returns its socket and the pod whose process has its game.
+ * @param {Unedited} installation @param {string} game
+ */
+async function play(installation, game) {
+  const socket = io(`http://${installation.addresses.service.client}`, { forceNew: true, reconnection: false, query: { game }, auth: { rooms: [game] } });
+  /** @type {{ socket: typeof socket, pod?: string, moves: number[] }} */
+  const player = { socket, moves: [] };
+  socket.on("welcome", (pod) => (player.pod = pod)).on("event", (_kind, move) => player.moves.push(move));
+  await waitFor(`a player of ${game} to connect`, () => player.pod);
+  return player;
+}
+
+/** @param {Unedited} installation */
+async function finishGamesInRollout(installation) {
+  const names = (/** @type {string} */ prefix) => Array.from({ length: 12 }, (_, index) => `${prefix}-${index}`);
+  const begin = async (/** @type {string} */ name) => ({ name, players: [await play(installation, name), await play(installation, name)] });
+  const [oldPods, old] = [installation.pods.all().map(({ name }) => name), await Promise.all(names("old").map(begin))];
+  await installation.update({ version: "2" });
+  await installation.rolledOut();
+  for (const { name, players } of old) {
+    players.pop().socket.disconnect();
+    players.push(await play(installation, name));
+  }
+  const added = await Promise.all(names("new").map(begin));
+  for (const { name, players } of [...old, ...added]) players[0].socket.emit("request", name, "move", 1, () => {});
+  const players = [...old, ...added].flatMap((game) => game.players);
+  await waitFor("each player to receive its game's move", () => players.every(({ moves }) => moves.length === 1));
+  const isOn = (/** @type {boolean} */ isOld) => (/** @type {(typeof old)[0]} */ { players: [one, other] }) => one.pod === other.pod && oldPods.includes(one.pod) === isOld;
+  const [kept, begun] = [old.filter(isOn(true)).length, added.filter(isOn(false)).length];
+  check(kept === old.length, `${kept} of ${old.length} open games stayed on their old pod, also for a player who reconnected`);
+  check(begun === added.length, `${begun} of ${added.length} new games began on a new pod`);
+  const ended = Date.now();
+  players.forEach(({ socket }) => socket.disconnect());
+  await installation.healthy();
+  console.log(`the old pods were gone ${seconds(Date.now() - ended)} after their last game`);
+}
+
 /** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Load} load */
 async function checkHistory(installation, load) {
   await stopAndStart(installation);
@@ -157,6 +195,12 @@ export const trials = [
     summary: "a Deployment with a read-only root is refused --replay until it has a folder, and then keeps its history there",
     install: { workload: "deployment", runtime: "node", isReadOnly: true },
     run: addHistoryUnderReadOnlyRoot,
+  },
+  {
+    name: "image-linger",
+    summary: "a Deployment rolls with --linger: open games stay on their old pods, and new ones begin on the new version",
+    install: { workload: "deployment", runtime: "node", lingerS: 1800, variables: { STARLING_WORKERS__ROUTE_BY: "query:game" } },
+    run: finishGamesInRollout,
   },
   {
     name: "image-balance",
