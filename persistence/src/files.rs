@@ -1,7 +1,7 @@
 //! The volume on disk: segments in `segments/`, and the catalog beside them.
 //!
-//! Invariant: no segment file stays open between calls. A store of any size therefore needs few file descriptors, and a
-//! file that was deleted is noticed at its next use.
+//! Invariant: only the last two files that were written stay open, and only until the next sync. A store of any size
+//! therefore needs few file descriptors, and a file that was deleted is noticed before its writes count as durable.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use std::{
     ops::Range,
     os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
-    sync::Mutex,
+    sync::{Arc, Mutex},
 };
 
 use bytes::Bytes;
@@ -45,6 +45,8 @@ pub(crate) struct Files {
     identity: (u64, u64),
     catalog: Mutex<Catalog>,
     overhead: Mutex<Overhead>,
+    /// The last log and the last bodies that were written. Opening them for each awaited write would double its cost.
+    written: Mutex<[Option<(FileId, Arc<File>)>; 2]>,
 }
 
 impl Files {
@@ -57,7 +59,7 @@ impl Files {
         let overhead =
             Mutex::new(Overhead { fixed, catalog: catalog.bytes(), quarantined: quarantine::bytes(data_dir) });
         let (data_dir, identity) = (data_dir.to_path_buf(), (found.dev(), found.ino()));
-        Ok(Files { data_dir, segments, identity, catalog: Mutex::new(catalog), overhead })
+        Ok(Files { data_dir, segments, identity, catalog: Mutex::new(catalog), overhead, written: Mutex::default() })
     }
 
     /// Reads a range again after an I/O error, with zeros in place of the sectors that fail. It fails unless the disk
@@ -77,6 +79,20 @@ impl Files {
             at = sector.end;
         }
         fsutil::probe(&self.segments).map(|()| bytes)
+    }
+
+    fn open_for_write(&self, file: FileId, may_create: bool) -> io::Result<Arc<File>> {
+        let place = usize::from(matches!(file, FileId::Bodies(_)));
+        if let Some((_, open)) = lock(&self.written)[place].as_ref().filter(|(id, _)| *id == file) {
+            return Ok(open.clone());
+        }
+        let open = Arc::new(File::options().write(true).create(may_create).truncate(false).open(self.path(file))?);
+        lock(&self.written)[place] = Some((file, open.clone()));
+        Ok(open)
+    }
+
+    fn close_written(&self) {
+        *lock(&self.written) = Default::default();
     }
 
     fn path(&self, file: FileId) -> PathBuf {
@@ -106,12 +122,7 @@ fn parse_name(name: &str) -> Option<FileId> {
 
 impl Volume for Files {
     fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        File::options()
-            .write(true)
-            .create(offset == 0)
-            .truncate(false)
-            .open(self.path(file))?
-            .write_all_at(bytes, offset)
+        self.open_for_write(file, offset == 0)?.write_all_at(bytes, offset)
     }
 
     fn overwrite(&self, file: FileId, parts: &[(u64, Vec<u8>)]) -> io::Result<()> {
@@ -138,10 +149,12 @@ impl Volume for Files {
     }
 
     fn sync(&self, file: Option<FileId>) -> io::Result<()> {
+        self.close_written();
         file.map_or_else(|| fsutil::sync(&self.segments), |file| File::open(self.path(file))?.sync_data())
     }
 
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
+        self.close_written();
         let path = self.path(file);
         len.map_or_else(
             || fsutil::remove(&path),

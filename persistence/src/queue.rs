@@ -41,6 +41,9 @@ pub(crate) const CONGESTED: usize = 32;
 /// When this many bytes are queued, they are written without waiting for the commit interval.
 pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
+/// The most bytes of [`Work::Awaited`].
+const AWAITED_BYTES: u64 = 16 * 1024;
+
 /// The health of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -82,6 +85,8 @@ pub(crate) enum Request {
 /// The writer thread's next action.
 pub(crate) enum Work {
     Write(Vec<Write>),
+    /// A few small writes that are not due yet, but that a caller awaits.
+    Awaited(Vec<Write>),
     /// Writes, or their sync, are waiting for the commit interval.
     Later,
     Idle,
@@ -255,7 +260,13 @@ impl Queue {
             batch.push(write.clone());
         }
         state.writer_waits_for_read = batch.is_empty();
-        Ok(if batch.is_empty() { Work::Idle } else { Work::Write(batch) })
+        Ok(if batch.is_empty() {
+            Work::Idle
+        } else if state.written >= state.urgent && sum <= AWAITED_BYTES {
+            Work::Awaited(batch)
+        } else {
+            Work::Write(batch)
+        })
     }
 
     /// Records that the next `count` writes are in the files and in the index.

@@ -138,6 +138,12 @@ impl Session {
         Ok(free)
     }
 
+    /// As `check_free_space`, but without a system call if the last check has found enough.
+    pub(crate) fn last_free_space(&self) -> Result<u64, Fault> {
+        let last = self.queue.counters.free_bytes.load(Relaxed);
+        if last >= WRITE_FREE_BYTES { Ok(last) } else { self.check_free_space() }
+    }
+
     pub(crate) fn update_gauges(&self) -> Result<(), Fault> {
         let counters = &self.queue.counters;
         counters.disk_bytes.store(self.disk.file_bytes()?.unwrap_or(0), Relaxed);

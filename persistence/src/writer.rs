@@ -31,7 +31,9 @@ pub(crate) fn write(session: &Session, commit_interval: Duration) -> Result<(), 
         let remaining = commit_interval.saturating_sub(now.saturating_duration_since(last_due));
         let bytes = disk.budget().segment_bytes(disk.index()?.segments().totals().bytes).min(BATCH_BYTES as u64);
         let pause = match queue.next_work(session.id(), remaining.is_zero(), bytes)? {
-            Work::Write(batch) => write_batch(session, batch).map(|()| None)?,
+            Work::Write(batch) => write_batch(session, batch, Session::check_free_space).map(|()| None)?,
+            // The next commit interval checks the file system's space again.
+            Work::Awaited(batch) => write_batch(session, batch, Session::last_free_space).map(|()| None)?,
             Work::Later => Some(remaining.min(IDLE)),
             Work::Idle => Some(IDLE),
         };
@@ -57,7 +59,10 @@ pub(crate) fn sync(session: &Session) -> Result<(), Fault> {
     }
 }
 
-fn write_batch(session: &Session, mut batch: Vec<Write>) -> Result<(), Fault> {
+/// Returns the free bytes of the file system.
+type FreeSpace = fn(&Session) -> Result<u64, Fault>;
+
+fn write_batch(session: &Session, mut batch: Vec<Write>, free_space: FreeSpace) -> Result<(), Fault> {
     let (queue, disk, count) = (session.queue(), session.disk(), batch.len());
     // A record that is larger than the batch size is always the only write in its batch.
     if let [write] = &batch[..]
@@ -70,7 +75,7 @@ fn write_batch(session: &Session, mut batch: Vec<Write>) -> Result<(), Fault> {
         );
         batch = vec![Write::Forget(record.slot, record.room.clone()), Write::Trimmed(record.slot, record.n)];
     }
-    wait_for_space(session, &batch)?;
+    wait_for_space(session, &batch, free_space)?;
     disk.append(&batch, session.now_ms(), |index| {
         queue.counters.live_bytes.store(index.segments().totals().live_bytes, Relaxed);
         queue.mark_written(session.id(), count);
@@ -82,14 +87,14 @@ fn write_batch(session: &Session, mut batch: Vec<Write>) -> Result<(), Fault> {
     Ok(())
 }
 
-fn wait_for_space(session: &Session, batch: &[Write]) -> Result<(), Fault> {
+fn wait_for_space(session: &Session, batch: &[Write], free_space: FreeSpace) -> Result<(), Fault> {
     let (signals, disk) = (&session.queue().signals, session.disk());
     let size = |write: &Write| write.item().size();
     let meta_bytes = batch.iter().filter(|write| write.is_meta()).map(size).sum();
     let demand = Demand { bytes: batch.iter().map(size).sum(), meta_bytes };
     loop {
         let seen = signals.writer.count();
-        if session.check_free_space()? >= WRITE_FREE_BYTES {
+        if free_space(session)? >= WRITE_FREE_BYTES {
             if batch.iter().all(Write::is_forget) || disk.space()?.fits(demand) || is_exhausted(session)? {
                 session.set_demand(Demand::default());
                 return Ok(());
