@@ -130,6 +130,13 @@ uvicorn.run(socketio.ASGIApp(sio), port=int(os.environ["PORT"]))`;
     await broken.ends(1, /no database\n[^]*ended before it served[^]*--workers 1/);
   });
 
+  test("has no verdict for a further Socket.IO server", async (t) => {
+    const app = await check(t, chat(`require("socket.io")(http, { path: "/side" });`), ["--adapter", "keep", "--", "node", "server.js"]);
+    await app.until(() => /no verdict|y\/n/.test(app.output));
+    app.child.stdin.on("error", () => {}).write("y\n");
+    await app.ends(1, /no verdict: .*further Socket.IO server at \/side/);
+  });
+
   test("reaches no running instance, whichever setting names it", async (t) => {
     const real = await Application.create(t);
     real.write("server.js", server().replace(`process.env.PORT, "127.0.0.1"`, `{ port: process.env.PORT, reusePort: true }`));

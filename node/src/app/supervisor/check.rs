@@ -117,10 +117,17 @@ impl Check<'_> {
     /// Fails if the application has clients that the node does not see.
     fn require_full_view(&self) -> Result<(), String> {
         let sharing = self.node.application.sharing().report(Instant::now().into_std()).unwrap_or_default();
-        match sharing.stock_because {
-            Some(reason) => Err(format!("the application serves as a stock server, because {reason}")),
-            None => Ok(()),
+        if let Some(reason) = sharing.stock_because {
+            return Err(format!("the application serves as a stock server, because {reason}"));
         }
+        let further = Vec::from_iter(self.node.application.further_servers()).join(", ");
+        if further.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "the application has a further Socket.IO server at {further}, whose clients the node does not see. Make it \
+             a namespace of the first"
+        ))
     }
 
     /// The class of the application's own adapter, if its broadcasts go through that.
