@@ -94,6 +94,7 @@ impl ProblemSampler {
     pub(super) async fn sample(&self, state: Shared) {
         let Ok(permit) = self.0.clone().try_acquire_owned() else { return };
         let (done, sampled) = oneshot::channel::<()>();
+        #[expect(clippy::disallowed_methods, reason = "a stop need not wait for a sample")]
         tokio::spawn(async move {
             let facts = collect(&state).await;
             let all = problems::list(&facts);

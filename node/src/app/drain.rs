@@ -88,6 +88,7 @@ pub(super) async fn leave(context: &Arc<Context>, application: &Supervisor) -> a
 /// application needs it, and the application's responses continue while it stops.
 async fn close_with_application(context: &Arc<Context>, application: &Supervisor) {
     let sessions_ended = CancellationToken::new();
+    #[expect(clippy::disallowed_methods, reason = "it outlasts the drain, and ends with the application's server")]
     tokio::spawn(last_pages::close_port(context.clone(), sessions_ended.clone()));
     let last_poll = async {
         while has_successors(context) || context.metrics.connections.of(Transport::Polling).get() > 0 {

@@ -101,6 +101,16 @@ macro_rules! checks {
             }
 
             #[test]
+            fn an_abstract_socket_and_a_read_with_a_descriptor_exist_if_the_system_has_them() {
+                let name = format!("starling-test-{:x}", getrandom::u64().unwrap());
+                assert_eq!(system::bind_abstract_socket(&name).is_ok(), $is_complete);
+                let (mut sender, receiver) = std::os::unix::net::UnixStream::pair().unwrap();
+                std::io::Write::write_all(&mut sender, b"token").unwrap();
+                let read = system::receive_descriptor(&receiver, &mut [0; 8]).ok();
+                assert_eq!(read.map(|(bytes, file)| (bytes, file.is_some())), $is_complete.then_some((5, false)));
+            }
+
+            #[test]
             fn processes_are_inspected_if_the_system_allows_it() {
                 let [exclusive, shared] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
                 exclusive.as_file().lock().and(shared.as_file().lock_shared()).unwrap();

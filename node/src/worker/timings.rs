@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{exception::Exception, link::busy::BusyTime};
+use super::exception::Exception;
 use crate::metrics::{Durations, Metrics};
 
 #[derive(Debug, Default, Deserialize)]
@@ -25,6 +25,20 @@ pub(crate) struct Timings {
     exception: Option<Box<Exception>>,
     /// The frame is the reply to a `PROBE`.
     probed: bool,
+}
+
+/// The busy time in one report.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BusyTime {
+    pub(crate) busy_ms: u32,
+    pub(crate) elapsed_ms: u32,
+}
+
+impl BusyTime {
+    pub(crate) fn percent(self) -> u8 {
+        let percent = (u64::from(self.busy_ms) * 100).checked_div(self.elapsed_ms.into()).unwrap_or(0);
+        u8::try_from(percent.min(100)).unwrap_or(100)
+    }
 }
 
 impl Timings {

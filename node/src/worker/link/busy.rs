@@ -4,22 +4,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::worker::timings::BusyTime;
+
 /// A worker reports every second, unless it is idle.
 const REPORT_HOLDS: Duration = Duration::from_millis(2_500);
-
-/// The busy time in one report.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct BusyTime {
-    pub(crate) busy_ms: u32,
-    pub(crate) elapsed_ms: u32,
-}
-
-impl BusyTime {
-    pub(crate) fn percent(self) -> u8 {
-        let percent = (u64::from(self.busy_ms) * 100).checked_div(self.elapsed_ms.into()).unwrap_or(0);
-        u8::try_from(percent.min(100)).unwrap_or(100)
-    }
-}
 
 #[derive(Clone, Copy, Debug)]
 struct Reports {
