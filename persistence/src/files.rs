@@ -37,6 +37,8 @@ const SECTOR_BYTES: u64 = 4096;
 /// More unreadable sectors in one range are taken to be a failure of the whole disk.
 const BAD_SECTORS_MAX: usize = 256;
 
+type OpenFile = (FileId, Arc<File>);
+
 /// The files of one store.
 pub(crate) struct Files {
     data_dir: PathBuf,
@@ -46,7 +48,7 @@ pub(crate) struct Files {
     catalog: Mutex<Catalog>,
     overhead: Mutex<Overhead>,
     /// The last log and the last bodies that were written. Opening them for each awaited write would double its cost.
-    written: Mutex<[Option<(FileId, Arc<File>)>; 2]>,
+    written: Mutex<[Option<OpenFile>; 2]>,
 }
 
 impl Files {

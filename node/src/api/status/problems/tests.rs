@@ -1,4 +1,4 @@
-//! Tests the list of problems with `table.json`. `tests/workers/monitoring/problems.test.mjs` shows the same rows in
+//! Tests the list of problems with `table.json`. `tests/workers/monitoring/problems_browser.test.mjs` shows its rows in
 //! `starling status` and in the console.
 
 use serde_json::{Map, Value, json};
