@@ -88,8 +88,8 @@ fn judge(before: Option<&Totals>, recent: &Totals, least: u64) -> Option<String>
     if let Some(Rate(failed, calls)) = risen(Rate::of_exceptions) {
         return Some(format!("raises an exception in {failed} of {calls} calls"));
     }
-    // Only a handler gets a name listed before its first event.
-    let had_handler = before.is_some_and(|it| it.handler.count() > 0 || it.received.count + it.sent.count == 0);
+    // A name that is neither sent nor unhandled is listed for its handler, whose runs may not be reported yet.
+    let had_handler = before.is_some_and(|it| it.handler.count() > 0 || it.unhandled + it.sent.count == 0);
     let Rate(failed, calls) = risen(Rate::of_unhandled).filter(|_| had_handler)?;
     Some(format!("has lost its handler in {failed} of {calls} calls"))
 }
@@ -102,6 +102,13 @@ mod tests {
         let mut totals = Totals { exceptions, unhandled, ..Totals::default() };
         (totals.received.count, totals.handler.buckets[0]) = (handled + unhandled, handled);
         totals
+    }
+
+    #[test]
+    fn a_handler_counts_before_its_worker_has_reported_a_run() {
+        let mut before = Totals::default();
+        before.received.count = 4;
+        assert!(judge(Some(&before), &totals([0, 0, 9]), 3).is_some());
     }
 
     #[test]
