@@ -108,8 +108,10 @@ fn a_confirmed_write_survives_a_kill_and_hastens_no_sync() {
         store.confirm_written(move |is_written| reply.send(is_written).unwrap());
         confirmed
     };
-    assert!((1..=50).all(|n| written(n).recv_timeout(TIMEOUT).unwrap()));
-    assert_eq!((offsets(&rig.killed().open().store).len(), store.stats().appended_records), (50, 0));
+    // The syncer commits once when its thread starts, which this confirmation awaits.
+    assert!(written(1).recv_timeout(TIMEOUT).unwrap() && confirm(&store));
+    assert!((2..=50).all(|n| written(n).recv_timeout(TIMEOUT).unwrap()));
+    assert_eq!((offsets(&rig.killed().open().store).len(), store.stats().appended_records), (50, 1));
     assert!(confirm(&store), "a later confirmation syncs what is already written");
 
     let stuck = rig.block("write");
