@@ -54,6 +54,8 @@ struct Faults {
     /// The next call of this name blocks until the sender is dropped.
     trap: Mutex<Option<(&'static str, mpsc::Receiver<()>)>>,
     syncs: AtomicU64,
+    /// Whether a sync reaches the volume, which then notices a deleted file.
+    syncs_files: AtomicBool,
     bytes_read: AtomicU64,
 }
 
@@ -99,10 +101,10 @@ impl Volume for Faulty<Arc<dyn Volume>> {
         self.1.bytes_read.fetch_add(ranges.iter().map(|range| range.end - range.start).sum(), SeqCst);
         self.1.enter("read").and_then(|()| self.0.read(file, ranges))
     }
-    fn sync(&self, _: Option<FileId>) -> io::Result<()> {
+    fn sync(&self, file: Option<FileId>) -> io::Result<()> {
         self.1.syncs.fetch_add(1, SeqCst);
-        // No test here simulates a power failure, so the real sync is skipped to save time.
-        self.1.enter("sync")
+        // No test here simulates a power failure, so the real sync is usually skipped to save time.
+        self.1.enter("sync").and_then(|()| if self.1.syncs_files.load(SeqCst) { self.0.sync(file) } else { Ok(()) })
     }
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
         self.1.enter("truncate").and_then(|()| self.0.truncate(file, len))

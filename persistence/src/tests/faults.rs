@@ -262,6 +262,7 @@ fn a_store_starts_without_its_disk_and_opens_it_later() {
 fn files_that_are_deleted_at_runtime_count_as_a_loss_and_take_the_markers_along() {
     for whole_directory in [true, false] {
         let rig = Rig::new();
+        rig.faults.syncs_files.store(true, SeqCst);
         let Opened { store, generation, .. } = rig.open();
         store.append(vec![record(1), record(2)]).unwrap();
         assert!(confirm(&store));
