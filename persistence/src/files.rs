@@ -47,7 +47,7 @@ pub(crate) struct Files {
     identity: (u64, u64),
     catalog: Mutex<Catalog>,
     overhead: Mutex<Overhead>,
-    /// The last log and the last bodies that were written. Opening them for each awaited write would double its cost.
+    /// The last log and the last bodies that were written, so that an awaited write need not open them again.
     written: Mutex<[Option<OpenFile>; 2]>,
 }
 
