@@ -7,7 +7,7 @@
 #   docker build -t starling:0.7.0 .   (or podman, or buildah)
 #
 # `cargo xtask image` also reads this file, and writes the same image as a tar without an image builder.
-# Before you publish the image, read "Publish the image" in docs/how-to/install.md.
+# Before you publish the image, read "Publish the image" in docs/reference/releases.md.
 FROM scratch
 
 COPY target/image/root /
