@@ -15,18 +15,29 @@ pub(crate) fn is_forwarding(name: &str) -> bool {
 /// # Errors
 /// The message for the client.
 pub(crate) fn check<B>(request: &Request<B>) -> Result<(), &'static str> {
-    host(request.version(), request.headers())?;
+    if request.headers().get_all(header::HOST).iter().count() > 1 {
+        return Err("the request has more than one Host header");
+    }
+    host(request)?;
     transfer_encoding(request.headers())
 }
 
-/// As [`check`], for a request that the application gets unchanged. It decides about a missing or malformed host, such
-/// as the IPv6 address without brackets that the Node.js client sends.
+/// As [`check`], under `starling start`. Equal `Host` lines pass, as nginx sends them if its file sets the header twice.
+///
+/// If the application gets the request unchanged, it decides about a missing or malformed host, such as the IPv6 address
+/// without brackets that the Node.js client sends.
 ///
 /// # Errors
 /// The message for the client.
-pub(crate) fn check_unambiguous<B>(request: &Request<B>) -> Result<(), &'static str> {
-    let has_two_hosts = request.headers().get_all(header::HOST).iter().count() > 1;
-    if has_two_hosts { check(request) } else { transfer_encoding(request.headers()) }
+pub(crate) fn check_for_application<B>(request: &Request<B>, is_unchanged: bool) -> Result<(), &'static str> {
+    let mut hosts = request.headers().get_all(header::HOST).iter().map(HeaderValue::as_bytes);
+    if hosts.next().is_some_and(|first| hosts.any(|other| !other.eq_ignore_ascii_case(first))) {
+        return Err("the request has more than one Host header, and they differ");
+    }
+    if !is_unchanged {
+        host(request)?;
+    }
+    transfer_encoding(request.headers())
 }
 
 /// Whether the request has no `Host` header, although its version requires one.
@@ -35,13 +46,11 @@ pub(crate) fn lacks_host<B>(request: &Request<B>) -> bool {
 }
 
 /// Checks the `Host` header (RFC 9112, 3.2). HTTP/1.0, which some health checks use, needs none.
-fn host(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
-    let mut hosts = headers.get_all(header::HOST).iter();
-    match (hosts.next(), hosts.next()) {
-        (None, _) if version == Version::HTTP_11 => Err("an HTTP/1.1 request needs a Host header"),
-        (Some(_), Some(_)) => Err("the request has more than one Host header"),
-        (Some(host), None) if !is_host(host) => Err("the Host header is not a host with an optional port"),
-        (None, _) | (Some(_), None) => Ok(()),
+fn host<B>(request: &Request<B>) -> Result<(), &'static str> {
+    match request.headers().get(header::HOST) {
+        None if lacks_host(request) => Err("an HTTP/1.1 request needs a Host header"),
+        Some(host) if !is_host(host) => Err("the Host header is not a host with an optional port"),
+        None | Some(_) => Ok(()),
     }
 }
 
@@ -92,6 +101,17 @@ mod tests {
         assert!(!passes(Version::HTTP_11, &[]));
         for version in [Version::HTTP_10, Version::HTTP_11] {
             assert!(!passes(version, &[("host", "a"), ("host", "a")]));
+        }
+    }
+
+    #[test]
+    fn an_application_gets_repeated_hosts_only_if_they_are_equal() {
+        for (last, is_accepted) in [("a", true), ("A", true), ("a:80", false), ("b", false)] {
+            let request = Request::builder().header("host", "a").header("host", "a").header("host", last);
+            let request = request.body(()).unwrap();
+            for is_unchanged in [true, false] {
+                assert_eq!(check_for_application(&request, is_unchanged).is_ok(), is_accepted, "{last}");
+            }
         }
     }
 

@@ -94,12 +94,13 @@ pub(super) async fn serve(
             Ok::<_, &str>(response.map(|body| holding(body, admitted)))
         }
     });
+    let head_max = limits.header_bytes.bytes().max(HEADER_BYTES_MIN);
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(idle.later)
         .preserve_header_case(remote.ends.is_some())
         .max_headers(limits.headers)
-        .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
+        .max_buf_size(head_max);
     let stays_silent = async {
         sleep(idle.first).await;
         if served.get() {
@@ -107,7 +108,9 @@ pub(super) async fn serve(
         }
     };
     let result = {
-        let mut connection = pin!(http.serve_connection(TokioIo::new(Escaping::new(stream)), service).with_upgrades());
+        let old_head_max = settings.config.has_application().then_some(head_max);
+        let mut connection =
+            pin!(http.serve_connection(TokioIo::new(Escaping::new(stream, old_head_max)), service).with_upgrades());
         tokio::select! {
             biased;
             result = &mut connection => result,
@@ -167,8 +170,11 @@ async fn handle_request(
 ) -> Option<Response<Either<Body, Stream>>> {
     let (context, remote) = (shard.context(), visit.remote);
     let settings = context.settings().clone();
-    let is_unchanged = remote.ends.is_some();
-    let checked = if is_unchanged { http_syntax::check_unambiguous(&request) } else { http_syntax::check(&request) };
+    let checked = if settings.config.has_application() {
+        http_syntax::check_for_application(&request, remote.ends.is_some())
+    } else {
+        http_syntax::check(&request)
+    };
     if let Err(message) = checked {
         return Some(malformed(shard, message).map(Either::Left));
     }

@@ -1,65 +1,97 @@
-//! Accepts URLs with characters that a client should have percent-encoded, such as `?user={"id":7}`.
+//! Rewrites request lines that Node.js accepts and hyper does not, before hyper reads them. It has no option for either:
 //!
-//! Node.js and nginx accept them. hyper replies 400 and has no option for it, so [`Escaping`] encodes them before hyper
-//! reads the request.
+//! - A URL with characters that a client should have percent-encoded, such as `?user={"id":7}`, gets them encoded.
+//! - A WebSocket upgrade over HTTP/1.0, which nginx sends without `proxy_http_version 1.1`, becomes one over HTTP/1.1.
 //!
 //! Invariants:
-//! - Only bytes of a request's URL change, and only those for which hyper would have refused the request.
-//! - Input without such a byte is not copied.
+//! - Only the request line changes, and only where hyper would have refused the request or its upgrade.
+//! - Input with neither such a character nor a request of HTTP/1.0 is not copied.
 
 mod scanner;
 
 use std::{
     io::{self, IoSlice},
+    mem,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, Bytes};
-use scanner::Scanner;
+use scanner::{Finding, Scanner};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A client's connection whose request URLs are percent-encoded as they are read.
+/// A client's connection whose request lines are rewritten as they are read.
 pub(super) struct Escaping<S> {
     stream: S,
     scanner: Scanner,
-    /// Encoded input that the reader has yet to receive: at most three times the size of one read.
+    /// Rewritten input that the reader has yet to receive: at most `held` and three times the size of one read.
     unread: Bytes,
+    /// The head of an HTTP/1.0 request from the last digit of its version, until its headers show whether it upgrades.
+    held: Vec<u8>,
+    held_max: usize,
 }
 
 impl<S> Escaping<S> {
-    pub(super) fn new(stream: S) -> Escaping<S> {
-        Escaping { stream, scanner: Scanner::default(), unread: Bytes::new() }
+    /// With `old_head_max`, an upgrade over HTTP/1.0 is rewritten if its head has at most so many bytes.
+    pub(super) fn new(stream: S, old_head_max: Option<usize>) -> Escaping<S> {
+        let (scanner, held_max) = (Scanner::new(old_head_max.is_some()), old_head_max.unwrap_or(0));
+        Escaping { stream, scanner, unread: Bytes::new(), held: Vec::new(), held_max }
     }
 
     /// Returns the connection and all input that was taken from it but not processed. `buffered` is the reader's part.
     pub(super) fn into_parts(self, buffered: Bytes) -> (S, Bytes) {
-        let rest = if self.unread.is_empty() { buffered } else { [buffered, self.unread].concat().into() };
-        (self.stream, rest)
+        let has_more = !self.unread.is_empty() || !self.held.is_empty();
+        (self.stream, if has_more { [buffered, self.unread, self.held.into()].concat().into() } else { buffered })
     }
 
-    /// Encodes `input`, which starts with a byte that the scanner has reported.
-    fn encode(&mut self, mut input: &[u8]) -> Bytes {
-        let mut encoded = Vec::with_capacity(input.len());
-        while let [byte, rest @ ..] = input {
-            let plain = self.scanner.find_refused(rest).unwrap_or(rest.len());
-            encoded.extend_from_slice(percent_encoding::percent_encode_byte(*byte).as_bytes());
-            encoded.extend_from_slice(&rest[..plain]);
-            input = &rest[plain..];
+    /// Returns what the reader may receive after `input`, whose first finding is `found`. Empty input ends the stream.
+    fn rewrite(&mut self, mut input: &[u8], mut found: Option<(usize, Finding)>) -> Bytes {
+        let (mut output, has_ended) = (Vec::with_capacity(input.len()), input.is_empty());
+        while let Some((at, finding)) = found {
+            let (before, byte) = (&input[..at], input[at]);
+            match finding {
+                Finding::RefusedByte => {
+                    output.extend_from_slice(before);
+                    output.extend_from_slice(percent_encoding::percent_encode_byte(byte).as_bytes());
+                }
+                Finding::OldVersion => {
+                    output.extend_from_slice(before);
+                    self.held.push(byte);
+                }
+                Finding::EndOfOldHead { is_upgrade } => {
+                    if is_upgrade && let Some(digit) = self.held.first_mut() {
+                        *digit = b'1';
+                    }
+                    output.extend(mem::take(&mut self.held));
+                    output.extend_from_slice(&input[..=at]);
+                }
+            }
+            input = &input[at + 1..];
+            found = self.scanner.find(input);
         }
-        encoded.into()
+        if self.held.is_empty() || has_ended || self.held.len() + input.len() > self.held_max {
+            output.extend(mem::take(&mut self.held));
+            output.extend_from_slice(input);
+        } else {
+            self.held.extend_from_slice(input);
+        }
+        output.into()
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.unread.is_empty() {
+        while this.unread.is_empty() {
             let start = buf.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
-            let Some(at) = this.scanner.find_refused(&buf.filled()[start..]) else { return Poll::Ready(Ok(())) };
-            this.unread = this.encode(&buf.filled()[start + at..]);
-            buf.set_filled(start + at);
+            let input = &buf.filled()[start..];
+            let found = this.scanner.find(input);
+            if found.is_none() && this.held.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            this.unread = this.rewrite(input, found);
+            buf.set_filled(start);
         }
         let count = this.unread.len().min(buf.remaining());
         buf.put_slice(&this.unread.copy_to_bytes(count));

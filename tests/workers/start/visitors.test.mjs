@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { Agent } from "node:http";
+import { connect } from "node:net";
 import { delimiter, dirname } from "node:path";
 import { describe, test } from "node:test";
 import { caller, launch, POLLING, rawRequest, upgrade } from "./callers.mjs";
@@ -50,6 +51,26 @@ describe("connections to the application", { concurrency: 2 }, () => {
       if ((await visit("/count")).body === `${pid} 2` && (await visit("/count")).body === `${pid} 3`) processes.add(pid);
       return processes.size === 2;
     });
+  });
+
+  test("a proxy can upgrade over HTTP/1.0 and repeat the host, also for the application's own WebSocket", async (t) => {
+    const source = server(`http.on("upgrade", ({ url }, socket) => url === "/own" &&
+      socket.pipe(socket).write("HTTP/1.1 101 Switching Protocols\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n"));`);
+    const app = await node(t, START, source, { STARLING_SERVER__TRUSTED_PROXIES: "127.0.0.1/32" });
+    const upgrading = ["Connection: upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="];
+    // A masked text frame with the packet that connects to the main namespace.
+    const frame = Buffer.from([0x81, 0x82, 0, 0, 0, 0, ...Buffer.from("40")]);
+    for (const [target, reply] of [[POLLING.replace("polling", "websocket"), '40{"sid"'], ["/own", String(frame)]]) {
+      let received = "";
+      const socket = connect(app.port, "127.0.0.1").on("data", (data) => (received += data)).on("error", () => {});
+      t.after(() => socket.destroy());
+      socket.write([`GET ${target} HTTP/1.0`, "Host: chat.example", "Host: chat.example", ...upgrading, "", ""].join("\r\n"));
+      await app.until(() => received.includes("\r\n\r\n"));
+      assert.match(received, /^HTTP\/1\.1 101/);
+      socket.write(frame);
+      await app.until(() => received.includes(reply));
+    }
+    assert.equal((await rawRequest(app, "127.0.0.1", ["GET / HTTP/1.0", "Host: chat.example", "Host: other.example"])).status, "400");
   });
 
   test("server.upstream_pool shares them if the node acts as a proxy", async (t) => {

@@ -7,12 +7,28 @@
 
 /// The length of the start of a line that is kept. Every `Content-Length` fits.
 const LINE_BYTES: usize = 40;
+const VERSION_PREFIX: &[u8] = b"HTTP/1.";
 
 /// The position in a connection's input.
 #[derive(Default)]
 pub(super) struct Scanner {
     state: State,
     line: Line,
+    /// Whether requests of HTTP/1.0 are reported.
+    reports_old_heads: bool,
+    /// Set in the head of such a request: whether it has had `Upgrade: websocket`.
+    old_head: Option<bool>,
+}
+
+/// A byte that may need a change before hyper reads it.
+#[derive(Clone, Copy)]
+pub(super) enum Finding {
+    /// A byte of a URL that hyper refuses.
+    RefusedByte,
+    /// The last digit of `HTTP/1.0`.
+    OldVersion,
+    /// The last byte of that request's head.
+    EndOfOldHead { is_upgrade: bool },
 }
 
 #[derive(Clone, Copy, Default)]
@@ -22,6 +38,8 @@ enum State {
     Method,
     Path,
     Query,
+    /// After this many bytes of `VERSION_PREFIX`.
+    Version(usize),
     /// In a line of which only the start matters.
     Line(LineKind),
     /// This many bytes of a body or of a chunk remain.
@@ -52,8 +70,12 @@ enum Body {
 }
 
 impl Scanner {
-    /// Consumes `input` up to and including the first byte of a URL that hyper refuses, and returns its index.
-    pub(super) fn find_refused(&mut self, input: &[u8]) -> Option<usize> {
+    pub(super) fn new(reports_old_heads: bool) -> Scanner {
+        Scanner { reports_old_heads, ..Scanner::default() }
+    }
+
+    /// Consumes `input` up to and including the first byte with a finding, and returns its index.
+    pub(super) fn find(&mut self, input: &[u8]) -> Option<(usize, Finding)> {
         let mut at = 0;
         while let Some(&byte) = input.get(at) {
             let rest = &input[at..];
@@ -61,10 +83,18 @@ impl Scanner {
                 (State::Method, b' ') => (1, State::Path),
                 (State::Method, b'A'..=b'Z' | b'a'..=b'z' | b'-' | b'_' | b'\r' | b'\n') => (1, State::Method),
                 (State::Method | State::Stopped, _) => (rest.len(), State::Stopped),
-                (State::Path, b'<' | b'>' | b'`') | (State::Query, b'<' | b'>' | b'"') => return Some(at),
+                (State::Path, b'<' | b'>' | b'`') | (State::Query, b'<' | b'>' | b'"') => {
+                    return Some((at, Finding::RefusedByte));
+                }
                 (State::Path, b'?') => (1, State::Query),
-                (State::Path | State::Query, b' ') => (1, State::Line(LineKind::Version)),
+                (State::Path | State::Query, b' ') => (1, State::Version(0)),
                 (State::Path | State::Query, _) => (1, self.state),
+                (State::Version(read), _) if VERSION_PREFIX.get(read) == Some(&byte) => (1, State::Version(read + 1)),
+                (State::Version(read), b'0') if read == VERSION_PREFIX.len() && self.reports_old_heads => {
+                    (self.state, self.old_head) = (State::Line(LineKind::Version), Some(false));
+                    return Some((at, Finding::OldVersion));
+                }
+                (State::Version(_), _) => self.read_line(LineKind::Version, rest),
                 (State::Line(kind), _) => self.read_line(kind, rest),
                 (State::Data { left, is_chunk }, _) => match usize::try_from(left) {
                     Ok(left) if left <= rest.len() && is_chunk => (left, State::Line(LineKind::ChunkEnd)),
@@ -73,6 +103,11 @@ impl Scanner {
                 },
             };
             (at, self.state) = (at + consumed, next);
+            if let Some(is_upgrade) =
+                self.old_head.take_if(|_| !matches!(next, State::Line(LineKind::Version | LineKind::Header(_))))
+            {
+                return Some((at - 1, Finding::EndOfOldHead { is_upgrade }));
+            }
         }
         None
     }
@@ -81,9 +116,12 @@ impl Scanner {
     fn read_line(&mut self, kind: LineKind, input: &[u8]) -> (usize, State) {
         let Some(end) = input.iter().position(|byte| *byte == b'\n') else {
             self.line.extend(input);
-            return (input.len(), self.state);
+            return (input.len(), State::Line(kind));
         };
         self.line.extend(&input[..end]);
+        if let Some(is_upgrade) = &mut self.old_head {
+            *is_upgrade |= self.line.requests_websocket();
+        }
         (end + 1, std::mem::take(&mut self.line).next_state(kind).unwrap_or(State::Stopped))
     }
 }
@@ -106,6 +144,11 @@ impl Line {
         let count = free.len().min(bytes.len());
         free[..count].copy_from_slice(&bytes[..count]);
         self.length = self.length.saturating_add(bytes.len());
+    }
+
+    fn requests_websocket(&self) -> bool {
+        let protocol = self.start.get(..self.length).and_then(|line| value(line, b"upgrade:"));
+        protocol.is_some_and(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"websocket"))
     }
 
     /// The state after this complete line. `None` if its meaning is uncertain.

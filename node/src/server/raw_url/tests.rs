@@ -1,4 +1,4 @@
-//! Tests that URLs are encoded and nothing else changes, however the input is split.
+//! Tests that request lines are rewritten and nothing else changes, however the input is split.
 
 use futures_util::FutureExt;
 use proptest::{collection::vec, prelude::*};
@@ -8,10 +8,11 @@ use super::*;
 
 /// Text that would be encoded if it were taken for a request.
 const DECOY: &str = "GET /?\"<> HTTP/1.1\r\n\r\n";
+const OLD_HEAD_MAX: usize = 4_096;
 
 /// Reads all of `input` with buffers of the given sizes in turn.
 fn read(input: &[u8], sizes: &[usize]) -> Vec<u8> {
-    let (mut stream, mut output) = (Escaping::new(input), Vec::new());
+    let (mut stream, mut output) = (Escaping::new(input, Some(OLD_HEAD_MAX)), Vec::new());
     for size in sizes.iter().cycle() {
         let mut buffer = vec![0; *size];
         match stream.read(&mut buffer).now_or_never().unwrap().unwrap() {
@@ -68,9 +69,31 @@ fn nothing_changes_after_input_whose_framing_is_uncertain() {
 
 #[test]
 fn input_that_was_not_read_is_returned_with_the_connection() {
-    let mut stream = Escaping::new(b"GET /?\"\" rest".as_slice());
+    let mut stream = Escaping::new(b"GET /?\"\" rest".as_slice(), None);
     stream.read_exact(&mut [0; 8]).now_or_never().unwrap().unwrap();
     assert_eq!(stream.into_parts("%2".into()), (b" rest".as_slice(), "%22%22".into()));
+}
+
+#[test]
+fn only_a_websocket_upgrade_over_http_1_0_gets_another_version() {
+    let upgrade = "GET / HTTP/1.0\r\nHost: a\r\nUPGRADE: WebSocket\r\n\r\n";
+    let unchanged = [
+        "GET / HTTP/1.0\r\nConnection: upgrade\r\n\r\n".to_owned(),
+        "GET / HTTP/1.0\r\nUpgrade: h2c\r\n\r\n".to_owned(),
+        format!("POST / HTTP/1.0\r\nContent-Length: {}\r\n\r\n{upgrade}", upgrade.len()),
+    ]
+    .concat();
+    let input = format!("{unchanged}{upgrade}GET / HTTP/1.0\r\nHost");
+    let expected = format!("{unchanged}{}GET / HTTP/1.0\r\nHost", upgrade.replace("1.0", "1.1"));
+    for size in 1..=input.len() {
+        assert_eq!(read(input.as_bytes(), &[size]), expected.as_bytes(), "{size}");
+    }
+}
+
+#[test]
+fn a_head_of_http_1_0_is_not_held_beyond_the_limit() {
+    let input = format!("GET / HTTP/1.0\r\nUpgrade: websocket\r\nCookie: {}\r\n\r\n", "a".repeat(2 * OLD_HEAD_MAX));
+    assert_eq!(read(input.as_bytes(), &[100]), input.as_bytes());
 }
 
 proptest! {
@@ -95,7 +118,7 @@ proptest! {
 
     #[test]
     fn any_input_gives_the_same_output_in_any_pieces(
-        input in "(GET /|[ ?\"<0-9;é]|\r\n|\n|Content-Length: |Transfer-Encoding: ){0,60}",
+        input in "(GET /|[ ?\"<0-9;é]|\r\n|\n|Content-Length: |Transfer-Encoding: | HTTP/1\\.0|Upgrade: websocket){0,60}",
         sizes in vec(1..20_usize, 1..5),
     ) {
         prop_assert_eq!(read(input.as_bytes(), &sizes), read(input.as_bytes(), &[4096]));

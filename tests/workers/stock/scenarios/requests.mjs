@@ -8,6 +8,7 @@ import { asgi, wsgi } from "./python.mjs";
 /** @typedef {import("../sites.mjs").Site} Site */
 
 const HOST = "Host: chat.example";
+const UPGRADE = ["Connection: upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="];
 /** @param {string[]} headers @returns {(target: string) => string[]} */
 const get = (...headers) => (target) => [`GET ${target} HTTP/1.1`, HOST, ...headers];
 /** @param {number} bytes */
@@ -24,6 +25,7 @@ const HEADS = {
   "a Latin-1 header": get("X-Name: Zoë"),
   "its own origin with https": get("Origin: https://chat.example"),
   "HTTP/1.0": (target) => [`GET ${target} HTTP/1.0`],
+  "the same host twice": get(HOST),
   "no host": (target) => [`GET ${target} HTTP/1.1`],
   "an IPv6 host without brackets": (target) => [`GET ${target} HTTP/1.1`, "Host: 2001:db8::1:8080"],
   "an absolute target": (target) => get()(`http://chat.example${target}`),
@@ -43,6 +45,8 @@ const PROXY_HEADERS = {
 /** @param {Site} site */
 const unusual = async (site) => ({
   ...(await each(HEADS, (head) => each({ page: "/page?a=1", handshake: endpoint("polling") }, (target) => rawStatus(site, head(target))))),
+  "an upgrade over HTTP/1.0": await rawStatus(site, [`GET ${endpoint("websocket")} HTTP/1.0`, HOST, ...UPGRADE]),
+  "an upgrade with the same host twice": await rawStatus(site, get(HOST, ...UPGRADE)(endpoint("websocket"))),
   "headers of proxies": await admission(site, { headers: PROXY_HEADERS }),
 });
 

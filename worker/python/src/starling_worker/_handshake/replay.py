@@ -135,7 +135,9 @@ class Replay:
             replaced["connection"] = given.get("connection", "Upgrade") if self._upgrades else "close"
             if "sec-websocket-key" not in given:
                 replaced["sec-websocket-key"] = base64.b64encode(secrets.token_bytes(16)).decode()
-        headers = [*replaced.items(), *(header for header in headers if header[0] not in replaced)]
+        # Some servers refuse a repeated host.
+        repeated_hosts = [header for header in headers if header[0] == "host"][1:]
+        headers = [*replaced.items(), *repeated_hosts, *(header for header in headers if header[0] not in replaced)]
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers)
         return f"{self.request['method']} {self._url} HTTP/1.1\r\n".encode() + lines.encode("latin-1") + b"\r\n"
 
