@@ -7,6 +7,7 @@
 //! - The servers and ports of `starling start`: `application`.
 //! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`.
 //! - Damaged or stale history: `repair`, `repair_queue`, `withheld`.
+//! - Stores that no node uses: `offline_store`, `idle_store`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
 pub(crate) mod absences;
@@ -22,11 +23,13 @@ pub(crate) mod forwarding;
 pub(crate) mod health;
 pub(crate) mod heartbeats;
 pub(crate) mod http_connections;
+pub(crate) mod idle_store;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;
 pub(crate) mod motive;
 pub(crate) mod move_policy;
 pub(crate) mod node;
+pub(crate) mod offline_store;
 pub(crate) mod peer_call;
 pub(crate) mod peers;
 pub(crate) mod reloads;

@@ -13,14 +13,15 @@ use mesh::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
-use super::{access::Caller, operations::Nothing, refusal::ApiError};
+use super::{access::Caller, refusal::ApiError};
 use crate::{
     formats::{base64_bytes, envelope},
     policy::recovery,
     runtime::clock,
     shard::{handler::Node, stored_history::StoredHistory},
-    state::{peers::Census, repair},
+    state::{idle_store, peers::Census, repair},
 };
 
 /// The most frames in one restore request. It leaves most of a slot's queue to new messages.
@@ -33,6 +34,14 @@ pub(crate) struct EncodedFrame(
     #[schemars(with = "String")]
     pub(crate) Bytes,
 );
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SlotsRequest {
+    /// Also search the stores of other commands for `unused_store`. That opens them, and can take seconds.
+    #[serde(default)]
+    search_other_stores: bool,
+}
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct SlotsAnswer {
@@ -47,23 +56,34 @@ pub(crate) struct SlotsAnswer {
     /// A folder on this node with the events of an earlier start, which this one does not use. No call reads or erases those.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unused_store: Option<String>,
+    /// Whether other commands of the application's directory have stores on this node, which may have such events.
+    #[serde(default)]
+    pub(crate) has_other_stores: bool,
     /// The names that may have retained events, each in a hidden room of its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) retained: Vec<String>,
 }
 
 /// `GET /api/history/slots`
-pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, ApiError> {
+pub(super) async fn slots(caller: Caller, request: SlotsRequest) -> Result<SlotsAnswer, ApiError> {
     let (node, context) = (&caller.state.node, &caller.state.context);
     let (slots, census) = (StoredHistory::of(context).slots().await?, Census::of(context));
     let expected_nodes = census.expected().max(census.present.len() + Census::crashed(context));
     let mut damaged = repair::damaged_rooms(context).await;
     damaged.retain(|(namespace, room)| history_limits(node, &RoomKey::new(namespace, room)).is_some());
     let place = context.settings().config.launch.as_ref().map(|launch| launch.store.clone()).unwrap_or_default();
-    let mut unused = place.unused.iter().chain(&place.of_other_commands);
+    let has_other_stores = !place.siblings.is_empty();
+    let mut unused = place.unused.filter(|folder| persistence::holds_store(folder));
+    if unused.is_none() && request.search_other_stores {
+        // If the search fails, the first folder may still have events.
+        let (first, siblings) = (place.siblings.first().cloned(), place.siblings);
+        let found = spawn_blocking(move || siblings.into_iter().find(idle_store::has_events)).await.unwrap_or(first);
+        unused = found.map(|folder| folder.path().to_owned());
+    }
     Ok(SlotsAnswer {
         retained: context.workers.retained_names().known(),
-        unused_store: unused.find(|folder| persistence::holds_store(folder)).map(|it| it.display().to_string()),
+        unused_store: unused.map(|folder| folder.display().to_string()),
+        has_other_stores,
         slots: slots.into_iter().collect(),
         nodes: census.present.len(),
         expected_nodes,

@@ -13,7 +13,6 @@ mod export;
 mod import;
 mod input;
 mod newest;
-pub(super) mod offline;
 mod output;
 mod progress;
 mod restore;
@@ -30,7 +29,7 @@ use super::{
     admin_client::{AdminArgs, AdminError, report_error},
     fail, print_error, print_line,
 };
-use crate::cli::archive::Totals;
+use crate::{cli::archive::Totals, state::offline_store::OfflineStore};
 
 #[derive(Debug, Args)]
 pub(super) struct FileArgs {
@@ -105,4 +104,13 @@ fn refuse_if_in_use(dir: &Path) -> anyhow::Result<()> {
     let in_use = persistence::is_in_use(dir)?;
     anyhow::ensure!(!in_use, "{} is in use by a running node: stop it first", dir.display());
     Ok(())
+}
+
+fn open_store(dir: &Path) -> anyhow::Result<OfflineStore> {
+    refuse_if_in_use(dir)?;
+    let store = OfflineStore::open(dir)?;
+    if store.was_rebuilt() {
+        print_error("warning: the store was damaged and was rebuilt from its segments; messages may be missing");
+    }
+    Ok(store)
 }

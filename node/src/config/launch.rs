@@ -11,7 +11,10 @@ use super::{
     CheckRun, Flag, HttpOptions, NodeConfig, Origin, Problem, Role, Sources, defaults, instances::Instance,
     key::Diagnostics, source,
 };
-use crate::{files::private_store::Claim, net::address};
+use crate::{
+    files::private_store::{Claim, PrivateStore},
+    net::address,
+};
 
 /// The application that a node supervises.
 #[derive(Clone, Debug, Default)]
@@ -55,10 +58,10 @@ pub(crate) struct StorePlace {
     pub(crate) earlier_ttl: Duration,
     /// The private folder, if it has events but this node does not use it.
     pub(crate) unused: Option<PathBuf>,
-    /// The folders in which other commands of this directory have left events.
-    pub(crate) of_other_commands: Vec<PathBuf>,
-    /// Whether the command has history, and has never served with its private folder.
-    pub(crate) is_new_command: bool,
+    /// The folders of other commands in this directory.
+    pub(crate) siblings: Vec<PrivateStore>,
+    /// One of those that has events, if this command has history and has never served with its private folder.
+    pub(crate) left_behind: Option<PrivateStore>,
     /// The folders that it has deleted, because their events had expired.
     pub(crate) deleted: Vec<PathBuf>,
 }

@@ -84,6 +84,10 @@ test("another command is refused while the folder of an earlier one has events",
   const first = await service.add();
   await say(first, "kept");
   await service.stop(first);
+  const written = () => readdirSync(folderOf(first), { recursive: true }).map((name) => [name, statSync(join(folderOf(first), name)).mtimeMs]);
+  const before = written();
+  await service.stop(await service.add({ command: OTHER_COMMAND, flags: [] }));
+  assert.deepEqual(written(), before, "a start without history has opened the store");
   for (let attempt = 0; attempt < 2; attempt++) await refused(await service.spawn({ command: OTHER_COMMAND }), new RegExp(`${folderOf(first)} has events.*store\\.dir`));
   assert.deepEqual(await late(await service.add({ command: OTHER_COMMAND, env: { STARLING_STORE__DIR: folderOf(first) } })), ["kept"]);
 });

@@ -34,13 +34,12 @@ pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
 /// Fails if the start would leave the events of an earlier command behind. A peer that serves has them too.
 pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
     let settings = node.settings();
-    let place = settings.config.launch.as_ref().map(|launch| &launch.store);
-    let other = place.filter(|place| place.is_new_command).and_then(|place| place.of_other_commands.first());
+    let other = settings.config.launch.as_ref().and_then(|launch| launch.store.left_behind.as_ref());
     let Some(folder) = other.filter(|_| !node.health.has_serving_peer()) else { return Ok(()) };
     bail!(
         "this command would start an empty history, and {} has events of another command in this directory: set \
          STARLING_STORE__DIR (store.dir) to that folder to continue them, or to another folder, or delete it",
-        folder.display()
+        folder.path().display()
     )
 }
 

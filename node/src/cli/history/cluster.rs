@@ -54,6 +54,14 @@ impl<'a> Cluster<'a> {
         retry(|| admin_client::get(self.node, "/api/history/slots"))
     }
 
+    /// As [`Cluster::slots`], after the node has searched the stores of other commands for events.
+    pub(super) fn slots_after_search(&self) -> Result<SlotsAnswer, AdminError> {
+        match self.slots()? {
+            found if !found.has_other_stores => Ok(found),
+            _ => retry(|| admin_client::get(self.node, "/api/history/slots?search_other_stores=true")),
+        }
+    }
+
     /// Visits the messages of a slot, each with the size of its room. Returns `false` if they moved meanwhile, so that
     /// the caller must begin again.
     ///

@@ -7,15 +7,17 @@ use bytes::Bytes;
 use mesh::{room::RoomKey, slot::Resume};
 use persistence::Record;
 
-use super::Summary;
-use super::offline::OfflineStore;
 use super::output::Output;
-use crate::{cli::archive::Line, state::tombstones::Tombstones};
+use super::{Summary, open_store};
+use crate::{
+    cli::archive::Line,
+    state::{offline_store::OfflineStore, tombstones::Tombstones},
+};
 
 pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Summary> {
     anyhow::ensure!(persistence::holds_store(dir), "there is no store in {}", dir.display());
     let mut out = Output::create(file)?;
-    let offline = OfflineStore::open(dir)?;
+    let offline = open_store(dir)?;
     let tombstones = Tombstones::read(dir);
     let written = write(&offline, &tombstones, &mut out);
     // The store is closed even if writing has failed.

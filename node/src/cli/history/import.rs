@@ -13,11 +13,13 @@ use mesh::wire::message::Frame;
 use persistence::Record;
 
 use super::input::Input;
-use super::offline::OfflineStore;
-use super::{Summary, refuse_if_in_use};
+use super::{Summary, open_store, refuse_if_in_use};
 use crate::{
     cli::archive::Line,
-    state::tombstones::{Deletions, Tombstones},
+    state::{
+        offline_store::OfflineStore,
+        tombstones::{Deletions, Tombstones},
+    },
 };
 
 /// Messages are appended to the store in batches of about this size.
@@ -35,7 +37,7 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
         }
         Ok(())
     })?;
-    let mut offline = OfflineStore::open(dir)?;
+    let mut offline = open_store(dir)?;
     let filled = ensure_slots_unused(&offline, &slots).and_then(|()| fill(&mut offline, dir, file));
     offline.close()?;
     filled.map(|clean| Summary { rooms, totals, clean, damaged: 0, was_rebuilt: false })

@@ -103,7 +103,7 @@ pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) ->
     } else {
         print_line(format_args!("erased {events} events of {rooms} rooms"));
     }
-    let found = cluster.slots()?;
+    let found = cluster.slots_after_search()?;
     if let Some(folder) = &found.unused_store {
         return Ok(fail(format_args!(
             "the events of an earlier start remain in {}, which this node does not use: delete that folder",

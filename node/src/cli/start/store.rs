@@ -8,30 +8,24 @@
 //!
 //! Invariant: a folder is deleted only if no process uses it, and all its events have expired.
 
-use std::{
-    env,
-    ffi::OsString,
-    fs,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{env, ffi::OsString, fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, ensure};
-use mesh::wire::message::Frame;
 
 use crate::{
     app::application_directory,
     auth::Revoked,
-    cli::history::offline::OfflineStore,
     config::{
         Code, Launch, NodeConfig, Problem, StoreKind,
         commands::{START, flag},
     },
     files::private_store::{PrivateStore, Record},
-    policy::recovery,
     runtime::clock,
-    state::{replicated_set, settings::Settings},
+    state::{
+        idle_store::{has_events, may_have_events},
+        replicated_set,
+        settings::Settings,
+    },
 };
 
 const REMEDY: &str = "set STARLING_STORE__DIR (store.dir) to a folder of this instance, or STARLING_STORE__KIND=memory \
@@ -65,8 +59,8 @@ pub(super) fn place(configured: &NodeConfig, launch: &mut Launch) -> Result<(), 
         let own = Some(folder).filter(|folder| !wants_folder && is_other(folder));
         let path = |folder: &PrivateStore| folder.path().to_owned();
         launch.store.deleted = siblings.iter().chain(own).filter(|it| delete_if_expired(it)).map(path).collect();
-        launch.store.of_other_commands = siblings.iter().filter(|it| has_events(it)).map(path).collect();
-        has_own_events = is_other(folder) && is_idle_with_events(folder);
+        launch.store.siblings = siblings;
+        has_own_events = is_other(folder) && may_have_events(folder);
     }
     if wants_folder || (has_own_events && !is_decided) {
         let claimed = home.as_ref().map_err(|why| format!("{why:#}"));
@@ -111,8 +105,10 @@ impl Home {
         let (mut ttl, mut earlier_ttl) = (earlier.ttl, Duration::ZERO);
         if configured.has_history() {
             (ttl, record.expiry) = (history_ttl(configured), None);
-            launch.store.is_new_command =
-                earlier.ports.is_empty() && (earlier.port_variable.is_some() || earlier.ttl.is_zero());
+            let is_new_command = earlier.ports.is_empty() && (earlier.port_variable.is_some() || earlier.ttl.is_zero());
+            if is_new_command {
+                launch.store.left_behind = launch.store.siblings.iter().find(|it| has_events(it)).cloned();
+            }
         } else {
             record.expiry = folder.expiry();
             if record.expiry.is_some_and(|expiry| expiry > now()) {
@@ -143,30 +139,6 @@ fn history_ttl(config: &NodeConfig) -> Duration {
 
 fn now() -> Duration {
     Duration::from_millis(clock::wall_ms())
-}
-
-/// Whether no process uses the folder, and it may have unexpired events.
-fn is_idle_with_events(folder: &PrivateStore) -> bool {
-    folder.expiry().is_some_and(|expiry| expiry > now()) && !folder.is_in_use()
-}
-
-/// Like [`is_idle_with_events`], but reads the store to be sure. One that cannot be read counts as having events.
-fn has_events(folder: &PrivateStore) -> bool {
-    let oldest = now().saturating_sub(folder.record().ttl);
-    is_idle_with_events(folder) && holds_event_after(folder.path(), oldest).unwrap_or(true)
-}
-
-fn holds_event_after(dir: &Path, oldest: Duration) -> anyhow::Result<bool> {
-    let is_event = |frame: Frame| {
-        let is_internal = frame.room.holds_edits() || recovery::is_record(frame.room.room());
-        !is_internal && !frame.is_deletion() && !frame.is_removed() && Duration::from_millis(frame.time_ms) > oldest
-    };
-    let (store, mut is_found) = (OfflineStore::open(dir)?, false);
-    let scanned = store.scan(|record| {
-        is_found = is_found || Frame::decode(record.body).is_ok_and(is_event);
-        Ok(())
-    });
-    store.close().and(scanned).map(|_| is_found)
 }
 
 /// Returns whether the folder was deleted. Revoked tokens do not expire with the events, so a folder with those stays.

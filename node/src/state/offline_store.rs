@@ -13,8 +13,8 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use persistence::{Config, Cursor, Kind, Record, ScanPage, Status, Store};
 
-use super::refuse_if_in_use;
-use crate::{cli::print_error, runtime::clock, state::repair};
+use super::repair;
+use crate::runtime::clock;
 
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// Approximate bytes read from the store at a time.
@@ -26,18 +26,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES: u32 = 3_000;
 
 /// A store that is opened for a command.
-pub(in crate::cli) struct OfflineStore {
+pub(crate) struct OfflineStore {
     store: Store,
     /// The highest offset that each slot has ever held.
-    pub(super) heads: BTreeMap<u16, u64>,
+    pub(crate) heads: BTreeMap<u16, u64>,
     /// The resume state of each slot; empty unless `clean`.
-    pub(super) states: BTreeMap<u16, Bytes>,
-    pub(super) clean: bool,
+    pub(crate) states: BTreeMap<u16, Bytes>,
+    pub(crate) clean: bool,
 }
 
 impl OfflineStore {
-    pub(in crate::cli) fn open(dir: &Path) -> anyhow::Result<OfflineStore> {
-        refuse_if_in_use(dir)?;
+    pub(crate) fn open(dir: &Path) -> anyhow::Result<OfflineStore> {
         let config = Config { retention: FOREVER, max_bytes: u64::MAX, ..Config::new(dir) };
         let opened = persistence::open(Kind::Sled(config), clock::wall_ms())?;
         if let Status::Degraded(reason) = opened.store.status() {
@@ -46,22 +45,19 @@ impl OfflineStore {
         if let Some(aside) = opened.quarantined {
             anyhow::bail!("the store was damaged or of another version; it is now in {}", aside.display());
         }
-        if opened.store.was_rebuilt() {
-            print_error("warning: the store was damaged and was rebuilt from its segments; messages may be missing");
-        }
         let clean = opened.clean;
         let states = if clean { opened.meta } else { BTreeMap::new() };
         Ok(OfflineStore { store: opened.store, heads: opened.heads.unwrap_or_default(), states, clean })
     }
 
     /// Whether opening had to rebuild the store, which may then lack messages.
-    pub(super) fn was_rebuilt(&self) -> bool {
+    pub(crate) fn was_rebuilt(&self) -> bool {
         self.store.was_rebuilt()
     }
 
     /// Visits every intact message once, by slot and offset, and returns the number of damaged ones. The messages next
     /// to those carry a notice of the loss.
-    pub(in crate::cli) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
+    pub(crate) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
         let mut damaged = 0;
         let mut next = Some(Cursor::default());
         while let Some(after) = next {
@@ -83,12 +79,12 @@ impl OfflineStore {
         Ok(answer.recv().context("the store stopped unexpectedly")??)
     }
 
-    pub(super) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
+    pub(crate) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
         self.wait_for_space()?;
         Ok(self.store.append(records.to_vec())?)
     }
 
-    pub(super) fn forget(&self, slot: u16, room: &Bytes) -> anyhow::Result<()> {
+    pub(crate) fn forget(&self, slot: u16, room: &Bytes) -> anyhow::Result<()> {
         self.wait_for_space()?;
         Ok(self.store.forget(slot, room.clone())?)
     }
@@ -105,7 +101,7 @@ impl OfflineStore {
     }
 
     /// Saves the resume states and closes the store.
-    pub(in crate::cli) fn close(self) -> anyhow::Result<()> {
+    pub(crate) fn close(self) -> anyhow::Result<()> {
         for (slot, state) in &self.states {
             self.store.put_meta(*slot, state.clone())?;
         }
