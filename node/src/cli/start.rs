@@ -3,6 +3,7 @@
 //! Invariant: its defaults change nothing about the application that the operator has not requested.
 
 mod store;
+mod stray_value;
 
 use std::{
     ffi::OsString,
@@ -69,6 +70,7 @@ impl StartArgs {
 
 /// The configuration of a node that starts the application.
 pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
+    stray_value::check(&arguments.command).map_err(|problem| vec![problem])?;
     let serve = ServeArgs { config: arguments.config, ..ServeArgs::default() };
     let mut sources = sources::gather(&serve);
     if !arguments.replay.is_empty() {

@@ -6,7 +6,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use super::Url;
-use super::value::{Raw, Setting, choice, text};
+use super::value::{Raw, Setting, choice, enclosed_list, text};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -99,7 +99,10 @@ impl Setting for Audiences {
         // A single string is never split at commas, because an audience such as an LDAP name may contain them.
         let names = match text(raw) {
             Some("") => Some(Vec::new()),
-            Some(name) => Some(vec![name.to_owned()]),
+            Some(name) => {
+                let listed = enclosed_list(name).filter(|_| matches!(raw, Raw::Word(_)));
+                Some(listed.unwrap_or_else(|| vec![name.to_owned()]))
+            }
             None => Vec::<String>::read(raw).ok().filter(|names| !names.iter().any(String::is_empty)),
         };
         names.map(Audiences).ok_or_else(|| "needs a name or a list of names such as [\"web\", \"ios\"]".to_owned())

@@ -4,6 +4,7 @@
 //! Kubernetes pass them on; a name that resembles a known variable is reported.
 
 use super::key::{self, KEYS, Key};
+use super::value::unquoted;
 use super::{Code, Origin, Problem, Raw, mistaken_variable};
 
 const PREFIX: &str = "STARLING_";
@@ -73,12 +74,6 @@ fn value_of(text: &str) -> Option<Raw> {
 pub(super) fn items_of(text: &str) -> impl Iterator<Item = &str> {
     let is_padding = |letter: char| letter.is_whitespace() || "\"'".contains(letter);
     text.split(',').map(move |item| item.trim_matches(is_padding)).filter(|item| !item.is_empty())
-}
-
-/// Strips one pair of enclosing quotes, if the text has one.
-fn unquoted(text: &str) -> &str {
-    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inside| !inside.contains(quote));
-    inside('"').or_else(|| inside('\'')).unwrap_or(text)
 }
 
 /// A list of strings as TOML and JSON write it.

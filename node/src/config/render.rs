@@ -37,8 +37,16 @@ pub(super) const RARELY_NEEDED: [&str; 20] = [
 
 impl NodeConfig {
     /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
+    ///
+    /// Under `starling start`, defaults are commented out. A key that a file sets, even to its default, overrides the
+    /// application's own option, and is checked as the operator's choice. `log.filter` has another default with a file.
     pub(crate) fn show(&self, origin: bool) -> String {
-        let pieces = toml_lines(lines(KEYS, self));
+        let mut pieces = toml_lines(lines(KEYS, self));
+        for piece in pieces.iter_mut().filter(|piece| piece.kind == Kind::Value && self.has_application()) {
+            if !self.is_set_by_operator(&piece.path) && piece.path != "log.filter" {
+                piece.text.insert_str(0, "# ");
+            }
+        }
         let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
         layout(&pieces, |piece| match piece.kind {
             Kind::Value if self.is_chosen_at_start(&piece.path) => format!("# each start chooses {}\n", piece.path),

@@ -212,12 +212,34 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
+fn split(items: &str) -> impl Iterator<Item = &str> {
+    items.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Strips one pair of enclosing quotes, if the text has one.
+pub(super) fn unquoted(text: &str) -> &str {
+    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inside| !inside.contains(quote));
+    inside('"').or_else(|| inside('\'')).unwrap_or(text)
+}
+
+/// The items of a list as YAML writes it, `[a, b]`, or as Helm's `--set` does, `{a,b}`.
+pub(super) fn enclosed_list(text: &str) -> Option<Vec<String>> {
+    let inside = |open: char, close: char| {
+        let inside = text.trim().strip_prefix(open)?.strip_suffix(close)?;
+        // In `[a] b,[c]`, the brackets belong to the items.
+        inside.find(close).is_none_or(|at| inside[..at].contains(open)).then_some(inside)
+    };
+    // One word in braces is a placeholder, such as `{user}`.
+    let in_braces = || inside('{', '}').filter(|items| items.is_empty() || items.contains(','));
+    Some(split(inside('[', ']').or_else(in_braces)?).map(|item| unquoted(item).to_owned()).collect())
+}
+
 impl Setting for Vec<String> {
     fn read(raw: &Raw) -> Result<Self, String> {
         match raw {
             Raw::List(items) => Ok(items.iter().map(|item| item.trim().to_owned()).collect()),
             Raw::Word(items) | Raw::Text(items) => {
-                Ok(items.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+                Ok(enclosed_list(items).unwrap_or_else(|| split(items).map(str::to_owned).collect()))
             }
             Raw::Integer(_) | Raw::Bool(_) | Raw::Table(_) | Raw::Tables(_) | Raw::Other(_) => {
                 Err("needs a list of texts such as [\"a\", \"b\"]".to_owned())

@@ -1,12 +1,14 @@
 // No setting of `starling start` is ignored silently.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { copyFile, link, mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
+import { freshFolder } from "../../support/scratch.mjs";
 import { Application } from "./harness.mjs";
-import { edit, greeting, linked, refused, service, site } from "./service.mjs";
+import { edit, greeting, linked, refused, service, site, start } from "./service.mjs";
 
 const SERVER = `${site("page")} io.on("connection", (socket) => socket.emit("said", process.pid)); server.listen(PORT);`;
 
@@ -85,9 +87,43 @@ describe("settings", { concurrency: 2 }, () => {
     const [refused, checked, shown] = [await run("check"), await run("check", "--start"), await run("show", "--start")];
     assert.deepEqual([refused.code, checked.code, shown.code], [78, 0, 0]);
     assert.match(refused.output, /add --start/);
-    assert.match(shown.output, /^connections = 1000000$/m);
+    assert.match(shown.output, /^# connections = 1000000$/m);
     assert.match(shown.output, /query:roomId/);
     assert.match(shown.output, /^# each start chooses store\.dir$/m);
     assert.doesNotMatch(shown.output, /starling-data|^(admin_)?listen =/m);
+
+    const settings = shown.output.split("\n").filter((line) => /^\w/.test(line));
+    assert.deepEqual(settings.map((line) => line.split(" ")[0]), ["filter", "enabled", "route_by", "events"]);
+    app.write("shown.toml", shown.output);
+    edit(app, SERVER);
+    await start(app, ["--config", "shown.toml"], { XDG_STATE_HOME: freshFolder() }).serving();
+    assert.equal(await greeting(app), "page as a worker");
+  });
+
+  test("a list in a variable may have the forms of YAML and Helm", async (t) => {
+    const app = await Application.create(t);
+    const retained = (value) => {
+      const env = { ...process.env, STARLING_REPLAY__RETAIN: value };
+      return JSON.parse(execFileSync(starling(), ["config", "show", "--start", "--json"], { cwd: app.folder, env, stdio: "pipe" }))["replay.retain"].value;
+    };
+    for (const value of ["[score, the clock]", "[ 'score',the clock ]", "{score,the clock}"]) assert.deepEqual(retained(value), ["score", "the clock"], value);
+    assert.deepEqual(retained("[game] score,[game]"), ["[game] score", "[game]"]);
+  });
+
+  test("a flag's surplus value is not run as the command", async (t) => {
+    const app = await Application.create(t);
+    const run = (line) => app.command(line.split(" "));
+    for (const [line, cause] of [
+      ["start --balance true -- node server.js", /"true" after --balance.*takes no value/s],
+      ["start --recover False node server.js", /"False" after --recover.*takes no value/s],
+      ["check --balance even -- node server.js", /"even" after --balance.*takes no value/s],
+      ["start --retain score clock-tick -- node server.js", /"clock-tick" after --retain.*repeat the flag/s],
+    ]) {
+      const { code, output } = await run(line);
+      assert.equal(code, 78, output);
+      assert.match(output, cause);
+    }
+    app.write("own.sh", 'echo "ran with $*"');
+    assert.match((await run("start --recover sh own.sh -- a")).output, /ran with -- a/);
   });
 });

@@ -114,6 +114,8 @@ fn warn_if_not_one_name(checker: &mut Checker<'_>, path: &str, event: &str) {
         ("has a comma", "for several events, repeat the flag or write a list")
     } else if event.starts_with(quotes) || event.ends_with(quotes) {
         ("has quotes", "remove them, unless they are part of the event's name")
+    } else if event.starts_with(['[', '{']) && event.ends_with([']', '}']) {
+        ("has brackets", "remove them, unless they are part of the event's name")
     } else if event.trim() != event {
         ("has a space at one end", "remove it, unless it is part of the event's name")
     } else {

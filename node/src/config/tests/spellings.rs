@@ -73,6 +73,7 @@ fn a_variable_means_the_same_with_quotes_spaces_and_the_syntax_of_the_file() {
         ("SOCKETIO__SERVE_CLIENT", &["False", "0", "no", "OFF"], "false"),
         ("SOCKETIO__MAX_PAYLOAD", &["2000000", "'2MB'"], "2MB"),
         ("SERVER__TRUSTED_PROXIES", &["10.0.0.1,\n 10.0.0.2\n", "[\n'10.0.0.1',\n'10.0.0.2'\n]"], "10.0.0.1,10.0.0.2"),
+        ("SERVER__TRUSTED_PROXIES", &["[10.0.0.1, ::1]", "{10.0.0.1,::1}", "['10.0.0.1', ::1,]"], "10.0.0.1,::1"),
         ("SERVER__LISTEN", &["\"[::1]:9\"", "[::1]:9 "], "[::1]:9"),
         ("SERVER__ALLOWED_ORIGINS", &[r#"["https://a.example", "https://b.example"]"#], ORIGINS),
         ("SERVER__ALLOWED_ORIGINS", &[r#"'["https://a.example","https://b.example"]'"#], ORIGINS),
@@ -92,6 +93,20 @@ fn a_variable_means_the_same_with_quotes_spaces_and_the_syntax_of_the_file() {
         assert!(dir(value).unwrap_err()[0].contains(cause), "{value:?}");
     }
     assert_eq!(dir("'/disk #2'"), Ok("/disk #2".into()));
+}
+
+#[test]
+fn brackets_that_belong_to_the_items_of_a_list_stay() {
+    for (typed, items) in [
+        ("[[::1]:1, [::2]:2]", &["[::1]:1", "[::2]:2"][..]),
+        ("[::1]:1,[::2]:2", &["[::1]:1", "[::2]:2"]),
+        ("[a] b,[c]", &["[a] b", "[c]"]),
+        (r#"["[a]"]"#, &["[a]"]),
+        ("{user}", &["{user}"]),
+    ] {
+        let loaded = from_environment("STARLING_SOCKETIO__RECOVERY_IGNORED_COOKIES", typed).expect(typed);
+        assert_eq!(loaded.socketio.recovery_ignored_cookies, items, "{typed}");
+    }
 }
 
 #[test]
