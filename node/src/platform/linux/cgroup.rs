@@ -113,7 +113,8 @@ fn number(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// The memory limit of one group. Version 2 writes `max` for no limit.
+/// The memory limit of one group. Version 2 writes `max` for no limit. Above `memory.high`, the kernel throttles the
+/// group's processes almost to a halt, so that counts as a limit too.
 fn memory_bytes(group: &Path) -> Option<u64> {
     let version_1 = || {
         let own = number(&group.join("memory.limit_in_bytes"))?;
@@ -122,7 +123,8 @@ fn memory_bytes(group: &Path) -> Option<u64> {
         let inherited = stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.parse().ok());
         Some(own.min(inherited.unwrap_or(u64::MAX)))
     };
-    number(&group.join("memory.max")).or_else(version_1).filter(|bytes| *bytes < UNLIMITED_BYTES)
+    let version_2 = ["memory.max", "memory.high"].into_iter().filter_map(|file| number(&group.join(file))).min();
+    version_2.or_else(version_1).filter(|bytes| *bytes < UNLIMITED_BYTES)
 }
 
 /// The CPU quota of one group. For no quota, version 2 writes `max` and version 1 writes `-1`.
@@ -193,6 +195,15 @@ mod tests {
         assert_eq!(read("0::/pods/a/app", &version_2("/"), &files), (Some(GIB), Some(1_500)));
         assert_eq!(read("0::/pods", &version_2("/"), &files), (Some(4 * GIB), None));
         assert_eq!(read("0::/", &version_2("/"), &files), (None, None));
+    }
+
+    #[test]
+    fn the_lower_of_memory_high_and_memory_max_applies() {
+        let (low, high) = ("1073741824", "4294967296");
+        for (throttled, killed) in [(low, "max"), (low, high), (high, low), ("max", low)] {
+            let files = [("a/memory.high", throttled), ("a/memory.max", killed)];
+            assert_eq!(read("0::/a/app", &version_2("/"), &files).0, Some(GIB), "{throttled} {killed}");
+        }
     }
 
     #[test]
