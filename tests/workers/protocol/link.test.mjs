@@ -99,15 +99,15 @@ test("a client that arrives while the worker links meets the middleware that is 
   assert.equal(verdict, REFUSE);
 });
 
-test("an event that the room's owner refuses is reported", async (t) => {
+test("an event that the room's owner refuses is reported as plain text", async (t) => {
   const { io, warnings } = await scripted(t, (kind, reader, socket) => {
-    const error = { code: "unavailable", message: "no owner" };
+    const error = { code: "unavailable", message: "no owner\n\u009b\u202eé" };
     if (kind === PUBLISH) socket.write(w.begin(13).u32(reader.u32()).json({ error }).finish());
   });
   io.to("chat").emit("message");
   await eventually(() => warnings.length > 0);
   assert.equal(warnings[0].code, "publish_failed");
-  assert.match(warnings[0].message, /room "chat" of \/ may lack an event: no owner/);
+  assert.match(warnings[0].message, /room "chat" of \/ may lack an event: no owner\\u000a\\u009b\\u202eé$/);
 });
 
 test("a read of history waits for the worker's earlier events, but not for later ones", async (t) => {

@@ -25,6 +25,14 @@ export type ErrorCode =
   | "close_incomplete"
   | "readiness_failed";
 
+/** Control characters, line and paragraph separators, and bidirectional overrides and isolates. */
+const UNPRINTABLE = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu;
+
+/** A message can contain a client's text, such as a room. That must not start a line or control a terminal. */
+function printable(text: string): string {
+  return text.replace(UNPRINTABLE, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
+
 export class StarlingError extends Error {
   override readonly name = "StarlingError";
 
@@ -33,7 +41,7 @@ export class StarlingError extends Error {
     message: string,
     options?: ErrorOptions,
   ) {
-    super(message, options);
+    super(printable(message), options);
   }
 }
 
