@@ -19,6 +19,7 @@ metadata:
     # Keeps connections open during a drain, and sends new ones to the least loaded node.
     alb.ingress.kubernetes.io/target-group-attributes: >-
       deregistration_delay.timeout_seconds=120,load_balancing.algorithm.type=least_outstanding_requests
+    # With the chart's application.image, the admin port is 17948.
     alb.ingress.kubernetes.io/healthcheck-port: "3001"
     alb.ingress.kubernetes.io/healthcheck-path: /readyz
     alb.ingress.kubernetes.io/healthcheck-interval-seconds: "5"

@@ -76,5 +76,6 @@ spec:
       type: HTTP
       httpHealthCheck:
         portSpecification: USE_FIXED_PORT
+        # With the chart's application.image, the admin port is 17948.
         port: 3001
         requestPath: /readyz

@@ -19,9 +19,11 @@ metadata:
     # Routes directly to the pods.
     service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
     service.beta.kubernetes.io/aws-load-balancer-proxy-protocol: "*"
-    # Keeps connections open during a drain.
-    service.beta.kubernetes.io/aws-load-balancer-target-group-attributes: deregistration_delay.timeout_seconds=120
+    # Keeps connections open during a drain. By default, the balancer closes all connections of a node that is not ready.
+    service.beta.kubernetes.io/aws-load-balancer-target-group-attributes: >-
+      deregistration_delay.timeout_seconds=120,target_health_state.unhealthy.connection_termination.enabled=false,target_health_state.unhealthy.draining_interval_seconds=120
     service.beta.kubernetes.io/aws-load-balancer-healthcheck-protocol: http
+    # With the chart's application.image, the admin port is 17948.
     service.beta.kubernetes.io/aws-load-balancer-healthcheck-port: "3001"
     service.beta.kubernetes.io/aws-load-balancer-healthcheck-path: /readyz
     service.beta.kubernetes.io/aws-load-balancer-healthcheck-interval: "5"

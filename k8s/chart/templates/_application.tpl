@@ -1,6 +1,7 @@
 {{/*
 The parts of the nodes' pods that run `application.image`. `helm upgrade --reuse-values` keeps the defaults of the
-earlier chart, so no template relies on a default of `application`.
+earlier chart, so no template relies on a default of `application`. `--set list={}` gives a list with one empty text,
+which `compact` removes.
 */}}
 
 {{/* Applications often use 3001 themselves. */}}
@@ -19,8 +20,8 @@ earlier chart, so no template relies on a default of `application`.
 {{- define "starling.checkApplication" -}}
 {{- with .Values.application -}}
   {{- if not .image -}}
-    {{- if or .entrypoint .command .port }}{{ fail "application.entrypoint, application.command and application.port need application.image" }}{{ end -}}
-  {{- else if not .command -}}
+    {{- if or (.entrypoint | default list | compact) (.command | default list | compact) .port }}{{ fail "application.entrypoint, application.command and application.port need application.image" }}{{ end -}}
+  {{- else if not (.command | default list | compact) -}}
     {{- fail "application.image needs application.command: the command that starts the server, such as [node, server.js]" -}}
   {{- else if not .port -}}
     {{- fail "application.image needs application.port: the port on which the application listens" -}}
@@ -30,6 +31,12 @@ earlier chart, so no template relies on a default of `application`.
     {{- fail "set either application.image or workers.image" -}}
   {{- else if and $.Values.autoscaling.enabled .resources (not (or (.resources.requests).cpu (.resources.limits).cpu)) -}}
     {{- fail "autoscaling needs application.resources.requests.cpu" -}}
+  {{- else if ne (int .port) 3001 -}}
+    {{- range $name, $value := merge (dict) ($.Values.ingress.annotations | default dict) ($.Values.service.annotations | default dict) -}}
+      {{- if and (hasSuffix "healthcheck-port" $name) (eq $value "3001") -}}
+        {{- fail (printf "with application.image, /readyz is on port 17948: set the annotation %s to \"17948\"" $name) -}}
+      {{- end -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -90,13 +97,13 @@ image: {{ quote .image }}
 imagePullPolicy: {{ . }}
 {{- end }}
 {{- $start := list "/opt/starling/bin/starling" "start" "--config" "/etc/starling/starling.toml" }}
-{{- range .replay }}
+{{- range .replay | default list | compact }}
 {{- $start = append $start (printf "--replay=%s" .) }}
 {{- end }}
-{{- range .retain }}
+{{- range .retain | default list | compact }}
 {{- $start = append $start (printf "--retain=%s" .) }}
 {{- end }}
-command: {{ concat (.entrypoint | default list) $start (.flags | default list) (list "--") | toJson }}
+command: {{ concat (.entrypoint | default list | compact) $start (.flags | default list | compact) (list "--") | toJson }}
 args: {{ toJson .command }}
 {{- with .envFrom }}
 envFrom: {{- toYaml . | nindent 2 }}

@@ -115,7 +115,8 @@
   {{- end -}}
   {{- printf "{%s}" (join ", " $items) -}}
 {{- else if kindIs "slice" . -}}
-  {{- range . }}{{ $items = append $items (include "starling.tomlValue" .) }}{{ end -}}
+  {{- /* `--set list={}` gives a list with one empty text. */ -}}
+  {{- range without . "" }}{{ $items = append $items (include "starling.tomlValue" .) }}{{ end -}}
   {{- printf "[%s]" (join ", " $items) -}}
 {{- else -}}
   {{- toRawJson . -}}

@@ -49,7 +49,7 @@ spec:
           imagePullPolicy: {{ .pullPolicy }}
           terminationMessagePolicy: FallbackToLogsOnError
           {{- range $field, $value := pick . "command" "args" "envFrom" "resources" }}
-          {{- if $value }}
+          {{- if and $value (not (deepEqual $value (list ""))) }}
           {{ $field }}: {{- toYaml $value | nindent 12 }}
           {{- end }}
           {{- end }}
