@@ -1,7 +1,8 @@
-// nginx and HAProxy in round robin, as the documentation configures them: every kind of client, nothing lost, nobody cut.
+// nginx and HAProxy, as the documentation configures them: every kind of client, nothing lost, nobody cut.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { createServer } from "node:http";
 import { describe, test } from "node:test";
 import { WebSocket } from "ws";
 import { balancers, before, introduced, passThrough } from "../support/balancers.mjs";
@@ -11,6 +12,21 @@ import { talk } from "../support/traffic.mjs";
 
 for (const [name, start] of Object.entries(balancers)) {
   describe(`behind ${name}`, () => {
+    test("clients that each make as many requests as there are nodes begin on every node", async (t) => {
+      const nodes = await Promise.all(["a", "b", "c"].map(async (node) => {
+        const server = createServer((_, response) => response.end(node)).listen(0, "127.0.0.1");
+        t.after(() => server.close().closeAllConnections());
+        await once(server, "listening");
+        const url = `http://127.0.0.1:${server.address().port}`;
+        return { url, admin: url };
+      }));
+      const proxy = await start(nodes);
+      t.after(() => proxy.close());
+      const replies = [];
+      while (replies.length < 60 * nodes.length) replies.push(await (await fetch(proxy.url)).text());
+      assert.deepEqual(new Set(replies.filter((_, index) => index % nodes.length === 0)), new Set("abc"));
+    });
+
     test("clients of every kind talk to each other", async () => {
       const cluster = await startCluster(3, [], before);
       const proxy = await start(cluster.nodes).catch(async (error) => {

@@ -14,7 +14,6 @@ describe("nginx as documented", () => {
     cluster = await startCluster(1, [], environment);
     const [live] = cluster.nodes;
     const [{ client: closed }] = await freePorts(1);
-    // The helper's first request goes to the first node, so the first test is the first to meet the dead one.
     proxy = await balancers.nginx([live, { ...live, url: `http://127.0.0.1:${closed}` }, live]);
   });
   after(async () => {
@@ -24,7 +23,7 @@ describe("nginx as documented", () => {
   });
 
   test("a request for a dead node goes to the next one", async () => {
-    for (let request = 0; request < 6; request += 1) {
+    for (let request = 0; request < 30; request += 1) {
       assert.equal((await fetchRaw(`${proxy.url}/socket.io/?EIO=4&transport=polling`)).status, 200);
     }
   });
