@@ -8,8 +8,9 @@ choice! {
         /// Only `starling rebalance` moves connections.
         Never = "never",
         /// Where the clients of a stock server would leave too: at a backlog that grows beyond their ping timeout.
+        /// Just after the cluster has grown, also at a lasting wait of a second.
         Backlog = "backlog",
-        /// Also at a lasting wait of a second, and when new nodes have left the connections uneven.
+        /// Also at any lasting wait of a second, and when new nodes have left the connections uneven.
         Even = "even"
     }
 }

@@ -89,11 +89,25 @@ describe("in either language", { concurrency: 3 }, () => {
     assert.deepEqual([unbalanced.spread, unbalanced.total("disconnects")], [[60, 0], 0]);
   });
 
+  test("by default a lasting wait moves clients only after the cluster has grown", async (t) => {
+    const service = await startReplicas("node", 2, { test: t, balancing: { routing: "random" } });
+    const [[first], users] = [service.instances, new Users(service)];
+    await service.switchTo([first]);
+    await users.add(40);
+    await service.switchTo(service.instances);
+    users.keepBusy();
+    await waitsLongerThan(first, 3500);
+    assert.equal(users.total("disconnects"), 0);
+    await service.add();
+    await recovered(users, 3);
+    assert.match(await traceOf(first), /packets wait more than a second/);
+  });
+
   test("by default a replica that gets all moved clients passes on the newest when it falls behind", async (t) => {
-    const service = await startReplicas("node", 1, { test: t, env: IMPATIENT });
-    const users = new Users(service);
-    await users.fill(30);
-    const [crowded, empty] = await service.addMany(2);
+    const service = await startReplicas("node", 3, { test: t, env: IMPATIENT });
+    const [[first, crowded, empty], users] = [service.instances, new Users(service)];
+    await service.switchTo([first]);
+    await users.add(30);
     const resident = await crowded.connect();
     await service.switchTo([crowded]);
     // One process can serve 15 of these users.

@@ -37,6 +37,8 @@ pub(super) struct Standing {
     pub(super) ready_s: u64,
     /// The time since it has seen a node leave or restart.
     pub(super) departure_s: Option<u64>,
+    /// The most members that it has seen before recent departures. Nodes that join up to that size are replacements.
+    pub(super) former_size: usize,
     /// Whether its `cluster.balance` is `even`.
     pub(super) evens: bool,
     /// Whether its processes have no backlog.
@@ -95,17 +97,20 @@ pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
         // An overloaded node sheds its whole limit, also below the mean.
         Some(Decision::Move(Move { motive, plan: Plan { mean: even.mean, target: 0, limits }, leader }))
     };
+    // Without `even`, a node reports a wait only after it has seen the cluster grow. That may have been the start of a
+    // rollout, or the return of a node whose departure only others have seen.
+    let is_larger = nodes.iter().all(|it| it.former_size < nodes.len());
+    let is_overloaded = |it: &Standing| it.overload.is_some_and(|why| why != Motive::Wait || it.evens || is_larger);
     // If all left, as on a stock server, they would overload the calm nodes while this one takes no handshakes.
     let most =
         |it: &Standing| (it.overload == Some(Motive::Backlog) && !follows(it)).then(|| it.sessions - it.sessions / 3);
     // A third more than the excess, because some return, and the backlog has to shrink meanwhile.
     let excess = |it: &Standing| {
-        (it.overload.is_some() && it.sessions > even.target)
-            .then(|| ((it.sessions - even.mean) * 4 / 3).min(it.sessions))
+        (is_overloaded(it) && it.sessions > even.target).then(|| ((it.sessions - even.mean) * 4 / 3).min(it.sessions))
     };
     // The connections are even, but their load is not.
     let third = |it: &Standing| {
-        (it.overload.is_some() && it.is_growing && !follows(it) && it.relieved_s.is_none_or(|ago| ago >= it.behind_s))
+        (is_overloaded(it) && it.is_growing && !follows(it) && it.relieved_s.is_none_or(|ago| ago >= it.behind_s))
             .then_some(it.sessions / 3)
     };
     plan(Motive::Backlog, &most)

@@ -16,6 +16,12 @@ const FIRST_PAUSE_S: u64 = 120;
 const DOUBLINGS_MAX: u32 = 5;
 /// Fewer clients may all return to their nodes by chance.
 const FUTILE_MAX: u64 = 10;
+/// For this long after the cluster has grown, a lasting wait moves clients also with `Balancing::Backlog`.
+const GROWTH_S: u64 = 120;
+/// The cluster only forms, and does not grow, unless this node had clients so long before another one joined.
+const SERVED_S: usize = 3;
+/// A node that joins within this time after another has left replaces that one.
+const REPLACEMENT_S: u64 = 300;
 
 /// The state of a node at one moment.
 pub(super) struct Sample {
@@ -37,6 +43,10 @@ pub(super) struct Watch {
     members: Vec<(NodeId, u64)>,
     changed_at: u64,
     departed_at: Option<u64>,
+    /// When the members last became more than they had been, while this node had clients.
+    grown_at: Option<u64>,
+    /// See [`Standing::former_size`].
+    former_size: usize,
     /// Whether a node has joined, and the connections have not been compared since.
     has_new_nodes: bool,
     relieved_at: Option<u64>,
@@ -60,8 +70,16 @@ impl Watch {
         if members == self.members {
             return false;
         }
+        if self.departed_at.is_some_and(|at| self.now > at + REPLACEMENT_S) {
+            self.former_size = 0;
+        }
         if self.members.iter().any(|member| !members.contains(member)) {
             self.departed_at = Some(self.now);
+            self.former_size = self.former_size.max(self.members.len());
+        }
+        let had_clients = self.sessions.iter().nth_back(SERVED_S).is_some_and(|sessions| *sessions > 0);
+        if members.len() > self.members.len().max(self.former_size) && had_clients {
+            self.grown_at = Some(self.now);
         }
         self.has_new_nodes |= members.iter().any(|member| !self.members.contains(member));
         (self.members, self.changed_at) = (members, self.now);
@@ -71,9 +89,10 @@ impl Watch {
 
     /// The report without its connections.
     pub(super) fn standing(&self, balancing: Balancing, ping_timeout: Duration) -> Standing {
+        let has_grown = self.grown_at.is_some_and(|at| self.now < at + GROWTH_S);
         let is_wanted = |motive: &Motive| match balancing {
             Balancing::Never => false,
-            Balancing::Backlog => *motive == Motive::Backlog,
+            Balancing::Backlog => *motive == Motive::Backlog || has_grown,
             Balancing::Even => true,
         };
         let sessions = self.sessions.back().copied().unwrap_or(0);
@@ -82,6 +101,7 @@ impl Watch {
             gained: self.sessions.iter().min().map_or(0, |least| sessions - least),
             ready_s: self.ready_s,
             departure_s: self.departed_at.map(|at| self.now - at),
+            former_size: self.former_size,
             is_rising: self.gauge.is_rising() && balancing != Balancing::Never,
             evens: balancing == Balancing::Even,
             is_calm: self.gauge.is_calm(),
@@ -186,6 +206,36 @@ mod tests {
             watch.note_relief(motive);
             assert_eq!(pass(&mut watch, 10, &[1]).relieved_s, Some(ago));
         }
+    }
+
+    /// Passes each number of seconds with its generations. Returns whether a lasting wait then counts by default.
+    fn counts_wait(watch: &mut Watch, steps: &[(u64, &[u64])]) -> bool {
+        for (seconds, generations) in steps {
+            pass(watch, *seconds, generations);
+        }
+        watch.standing(Balancing::Backlog, Duration::from_secs(20)).overload == Some(Motive::Wait)
+    }
+
+    #[test]
+    fn by_default_a_lasting_wait_counts_for_two_minutes_after_the_cluster_has_grown() {
+        let mut watch = Watch::default();
+        assert!(!counts_wait(&mut watch, &[(1, &[1]), (30, &[1, 1])]), "the cluster has only formed");
+        assert!(counts_wait(&mut watch, &[(GROWTH_S, &[1, 1, 1])]));
+        assert_eq!(watch.standing(Balancing::Never, Duration::from_secs(20)).overload, None);
+        assert!(!counts_wait(&mut watch, &[(1, &[1, 1, 1])]));
+    }
+
+    #[test]
+    fn a_node_that_replaces_another_is_no_growth() {
+        let mut watch = Watch::default();
+        assert!(!counts_wait(&mut watch, &[(30, &[1, 1]), (STABLE_S, &[1, 2])]));
+        assert!(!counts_wait(&mut watch, &[(REPLACEMENT_S, &[1]), (STABLE_S, &[1, 3])]));
+        assert_eq!(watch.former_size, 2);
+        assert!(counts_wait(&mut watch, &[(1, &[1, 3, 1])]));
+
+        let mut watch = Watch::default();
+        let steps: [(u64, &[u64]); 3] = [(30, &[1, 1]), (REPLACEMENT_S + 1, &[1]), (1, &[1, 2])];
+        assert!(counts_wait(&mut watch, &steps), "a scale-out long after a scale-in");
     }
 
     #[test]

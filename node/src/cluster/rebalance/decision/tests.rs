@@ -50,6 +50,14 @@ fn a_lasting_wait_moves_the_excess_or_else_a_third_once() {
 }
 
 #[test]
+fn without_the_flag_a_wait_counts_only_if_no_node_has_seen_a_cluster_of_this_size_shrink() {
+    let busy = Standing { evens: false, ..overloaded(60, Motive::Wait) };
+    let nodes = |former_size| [busy.clone(), Standing { former_size, ..calm(30) }, calm(0)];
+    assert_eq!(moved(decide(for_overload, &nodes(2))), (vec![40, 0, 0], 0));
+    assert_eq!(decide(for_overload, &nodes(3)), Decision::Stay);
+}
+
+#[test]
 fn nothing_moves_without_a_calm_node_or_during_a_rollout() {
     let others = [
         overloaded(40, Motive::Backlog),
