@@ -44,6 +44,7 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
   const replayer = new Replayer(engine, { server, isStrict: requireGuards, isSupervised, report });
   engine.guard({
     peerOf: ({ address, peer = address, isRelayed }) => (hosting && !isRelayed ? hosting.peerOf(peer) : address),
+    hasGuards: () => replayer.hasGuards(),
     run: (connection, handshake) => replayer.run(connection, handshake),
     review: (verdict, handshake) => (isSupervised ? checkOrigin(engine.opts, verdict, handshake) : verdict),
   });

@@ -34,6 +34,8 @@ export interface EngineEvents {
 export interface Guards {
   /** The address of the request's socket. */
   peerOf(handshake: Handshake): string;
+  /** Whether `run` passes a handshake to code of the application. */
+  hasGuards(): boolean;
   /** Undefined if only the engine has to decide. */
   run(connection: Connection, handshake: Handshake): Verdict | Promise<Verdict> | undefined;
   review(verdict: Verdict, handshake: Handshake): Verdict;
@@ -180,8 +182,8 @@ export class Engine extends EventEmitter {
     return decide(rulesFor(this, connection), connection.request);
   }
 
-  #findings(connection: Connection, hasPassedServer: boolean): Findings {
-    const isGuarded = hasPassedServer || this.generateId !== randomId || hasGuards(this);
+  #findings(connection: Connection, hasServerGuards: boolean): Findings {
+    const isGuarded = hasServerGuards || this.generateId !== randomId || hasGuards(this);
     return isGuarded ? findingsOf(connection.request, Boolean(this.opts.allowRequest)) : UNGUARDED;
   }
 
@@ -189,8 +191,10 @@ export class Engine extends EventEmitter {
     const { link, conn } = connection;
     if (this.#held) await new Promise<void>((resume) => this.#held!.push(resume));
     if (connection.readyState !== "opening") return;
-    const ofServer = this.#guards?.run(connection, handshake);
-    const pending = ofServer ?? this.#decide(connection);
+    const isCompared = handshake.compare && !handshake.resumed;
+    // A listener may remove itself when it runs.
+    const hasServerGuards = Boolean(isCompared && this.#guards?.hasGuards());
+    const pending = this.#guards?.run(connection, handshake) ?? this.#decide(connection);
     const decided = "accepted" in pending ? pending : await pending;
     if (connection.readyState !== "opening") return;
     const verdict = this.#guards?.review(decided, handshake) ?? decided;
@@ -200,8 +204,7 @@ export class Engine extends EventEmitter {
       else link.send(frames.refuse(conn, verdict.status, headers, verdict.body));
       return this.remove(connection, "forced close");
     }
-    const isCompared = handshake.compare && !handshake.resumed;
-    link.send(frames.accept(conn, headers, isCompared ? this.#findings(connection, Boolean(ofServer)) : undefined));
+    link.send(frames.accept(conn, headers, isCompared ? this.#findings(connection, hasServerGuards) : undefined));
     connection.id = verdict.id;
     connection.readyState = "open";
     if (connection.isTrial) return this.#events.trial(connection);

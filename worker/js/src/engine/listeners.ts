@@ -9,7 +9,7 @@ import { headerLimit, readHttp, requestsCertificates } from "../hosts/node.js";
 import { LISTENER_SOURCE } from "../hosts/socket_io.js";
 import type { Handshake } from "../wire/inbound.js";
 
-/** Set on an `emit` of this package that wraps only that of the server's class. */
+/** Set on an `emit` of this package that wraps only that of the server's class, and on a listener that checks nothing. */
 export const TRANSPARENT = Symbol.for("starling-worker.transparent");
 
 const verdicts = new WeakMap<object, boolean>();
@@ -27,11 +27,16 @@ export function connectionEvent(server: Server): string {
 
 /** Whether the server has exactly the listeners that Node.js and one Socket.IO server have added. */
 export function isPlain(server: Server): boolean {
+  return server.listenerCount(connectionEvent(server)) === 1 && isUnguarded(server);
+}
+
+/** Like `isPlain`, but allows listeners of this package, which only complete a connection. */
+export function isUnguarded(server: Server): boolean {
   const { emit } = TRANSPARENT in server.emit ? (Object.getPrototypeOf(server) as Server) : server;
   const hasOnlyStock = (event: string) => server.listenerCount(event) === 1 && isStock(server.listeners(event)[0]!);
   return (
     emit === EventEmitter.prototype.emit &&
-    server.listenerCount(connectionEvent(server)) === 1 &&
+    server.listeners(connectionEvent(server)).filter((listener) => !(TRANSPARENT in listener)).length === 1 &&
     hasOnlyStock("request") &&
     hasOnlyStock("upgrade")
   );

@@ -12,7 +12,7 @@ import type { Handshake } from "../wire/inbound.js";
 import type { Connection } from "./connection.js";
 import { exchange, type Reply } from "./exchange.js";
 import { CLOSED, decide, type HandshakeRules, respond, rulesFor, type Verdict } from "./handshake.js";
-import { connectionEvent, isPlain, mayBeTooLarge } from "./listeners.js";
+import { connectionEvent, isPlain, isUnguarded, mayBeTooLarge } from "./listeners.js";
 import { MemorySocket } from "./memory_socket.js";
 import { prefixOf } from "./path.js";
 import { endsOf } from "./request.js";
@@ -56,6 +56,12 @@ export class Replayer {
     if (server && (!isPlain(server) || isIrregular || mayBeTooLarge(server, handshake)))
       return this.#replay(server, connection, handshake);
     return handshake.other_path && !handshake.url.startsWith(this.#path) ? FOR_ANOTHER_SERVER : undefined;
+  }
+
+  /** Whether a handshake meets code of the application in the HTTP server. */
+  hasGuards(): boolean {
+    const server = this.#parts.server();
+    return server ? !isUnguarded(server) : false;
   }
 
   /** Takes a request that has reached the engine. Returns false if it is no replay. */

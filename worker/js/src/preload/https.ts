@@ -6,6 +6,7 @@
 
 import { Server as HttpsServer } from "node:https";
 import type { Server, Socket } from "node:net";
+import { TRANSPARENT } from "../engine/listeners.js";
 import { StarlingError, warningPrinter } from "../errors.js";
 import { isTlsReader, readHttp, readsTls, requestsCertificates, secureContextOf, tlsCallbackOf } from "../hosts/node.js";
 import { type Credentials, credentialsOf, ruleInContext } from "./certificate.js";
@@ -34,7 +35,9 @@ const tlsReaders = new WeakMap<Server, Listener>();
 const followed = new WeakMap<Server, () => void>();
 
 const credentialsOfHttps = (server: HttpsServer) => credentialsOf(secureContextOf(server), server.getTicketKeys());
-const addTlsMembers: Listener = (socket) => void Object.assign(socket, TLS_MEMBERS);
+const addTlsMembers: Listener = Object.assign((socket: Socket) => void Object.assign(socket, TLS_MEMBERS), {
+  [TRANSPARENT]: true,
+});
 
 /** Why a TLS server stays a stock server. */
 export function obstacleInTls(server: Server): string | undefined {
