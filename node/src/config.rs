@@ -199,6 +199,7 @@ pub struct Cluster {
     /// still serve.
     pub minority: Minority,
     pub(crate) move_sessions: MoveSessions,
+    pub(crate) move_ignored_properties: Vec<String>,
     pub(crate) balance: Balancing,
 }
 

@@ -1,11 +1,15 @@
 //! The part of `GET /api/cluster` that reports the WebSockets which one node relays to another.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    logging::terminal::printable,
     metrics::{Label as _, RelayCause, Transport},
     state::{NodeState, peer_call::json},
 };
@@ -22,6 +26,9 @@ pub(crate) struct RelayReport {
     websockets: u64,
     /// Those that one node relays to another, by why their session has not moved.
     relayed: BTreeMap<String, u64>,
+    /// The properties of the request for which the guards of two instances last had different results.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    differing_properties: BTreeSet<String>,
 }
 
 /// This node's reply to a request of [`KIND`].
@@ -33,7 +40,8 @@ impl RelayReport {
     pub(super) async fn of_cluster(node: &NodeState) -> RelayReport {
         let replies = node.peer_call(KIND, &[], REQUEST_TIMEOUT).query_all::<RelayReport>(&node.live_peers());
         let mut report = RelayReport::of_node(node);
-        for RelayReport { websockets, relayed } in replies.await {
+        for RelayReport { websockets, relayed, differing_properties } in replies.await {
+            report.differing_properties.extend(differing_properties);
             report.websockets += websockets;
             relayed.into_iter().for_each(|(cause, count)| *report.relayed.entry(cause).or_default() += count);
         }
@@ -46,6 +54,7 @@ impl RelayReport {
         RelayReport {
             websockets: node.metrics.connections.of(Transport::WebSocket).get().unsigned_abs(),
             relayed: counts.filter(|(_, count)| *count > 0).collect(),
+            differing_properties: node.move_policy.differences(),
         }
     }
 
@@ -60,9 +69,19 @@ impl RelayReport {
         let mut causes: Vec<_> = self.relayed.iter().map(|(cause, count)| (*count, RelayCause::parse(cause))).collect();
         causes.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
         let share = format!("relayed between nodes: {relayed} of {all} WebSockets ({} %)", 100 * relayed / all);
-        let explain = |(count, cause): (u64, RelayCause)| {
-            format!("  {count} because {}. Remedy: {}", cause.description(), cause.remedy())
-        };
-        std::iter::once(share).chain(causes.into_iter().map(explain)).collect()
+        std::iter::once(share).chain(causes.into_iter().map(|(count, cause)| self.explain(count, cause))).collect()
+    }
+
+    fn explain(&self, count: u64, cause: RelayCause) -> String {
+        let (description, remedy) = (cause.description(), cause.remedy());
+        if cause != RelayCause::Identity || self.differing_properties.is_empty() {
+            return format!("  {count} because {description}. Remedy: {remedy}");
+        }
+        let names: Vec<_> = self.differing_properties.iter().map(|name| format!("\"{}\"", printable(name))).collect();
+        format!(
+            "  {count} because {description} for {}. Remedy: add a property that does not depend on the user, such as a \
+             request id, to cluster.move_ignored_properties; for any other, {remedy}",
+            names.join(", ")
+        )
     }
 }

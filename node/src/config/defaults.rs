@@ -61,6 +61,7 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
             presence_ghost: Duration::from_secs(10),
             minority: Minority::Serve,
             move_sessions: MoveSessions::Auto,
+            move_ignored_properties: Vec::new(),
             balance: Balancing::Never,
         },
         store: Store {

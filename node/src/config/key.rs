@@ -207,8 +207,11 @@ keys! {
              merged\nafterwards; \"read_only\" refuses them with `no_quorum`. Use the same value on all nodes.";
         cluster.move_sessions: "Whether a new session moves to the node that receives its WebSocket, which runs the application's\n\
             guards a second time: \"auto\", \"always\" (also with `allowRequest`, a possible one-time ticket or sticky polls) or \"never\".";
-        cluster.balance: "When clients move to other nodes without a command: \"never\"; \"backlog\", if a process's backlog grows\n\
-            beyond the ping timeout (the default of `starling start`); or \"even\", also at a lasting wait and after a scale-out.";
+        cluster.move_ignored_properties: "Properties of a request that may differ between two instances without keeping a session\n\
+            from moving, such as a request id. `starling status` shows their names. Never list one that identifies the user.";
+        cluster.balance: "When clients move to other nodes without a command: \"never\"; \"backlog\" (the default of `starling start`),\n\
+            if a process's backlog grows beyond the ping timeout, or at a lasting wait within two minutes after a scale-out;\n\
+            or \"even\", also at any lasting wait and when new nodes have left the connections uneven.";
 
         store.kind: "Where recent history is stored: \"sled\" (on disk) or \"memory\" (lost on restart).";
         store.dir: "Directory of the embedded store.";

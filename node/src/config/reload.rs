@@ -37,6 +37,7 @@ pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Resu
         cluster: Cluster {
             expected_nodes: new.cluster.expected_nodes,
             move_sessions: new.cluster.move_sessions,
+            move_ignored_properties: new.cluster.move_ignored_properties,
             balance: new.cluster.balance,
             ..running.cluster.clone()
         },

@@ -8,7 +8,8 @@
 //! 4. The first node discards its session, confirms, and from then on passes the client's requests to the new one.
 //!
 //! Invariants:
-//! - Both nodes have accepted the client, and the application's guards have had the same result on both.
+//! - Both nodes have accepted the client, and the application's guards have had the same result on both, apart from the
+//!   properties that the operator has listed in `cluster.move_ignored_properties`.
 //! - The first node alone decides, and its session stays open until then. Any doubt leads to a relay.
 //! - The client never learns the new id.
 
@@ -110,11 +111,13 @@ async fn reopen(shard: &Rc<Shard>, first: &FirstRequest) -> Result<Sid, RelayCau
     let mut new_session = admit(context, &client, &request).map_err(|_| RelayCause::Unavailable)?;
     new_session.is_moved = true;
     let (_offer, acceptance) = if config.workers.enabled {
-        Some(worker_handshake::repeat(shard, &client, delegation, &request, &mut new_session).await?).unzip()
+        let is_guarded = first.is_guarded();
+        Some(worker_handshake::repeat(shard, &client, delegation, &request, &mut new_session, is_guarded).await?)
+            .unzip()
     } else {
         (None, None)
     };
-    first.compare(&request, acceptance.as_ref())?;
+    first.compare(context, &request, acceptance.as_ref())?;
     // The client has the first node's open packet. Without a receiver, this one would count as lost.
     let (reply, _open_packet) = oneshot::channel();
     shard.with(|gateway| {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
-use tokio::time::{sleep_until, timeout_at};
+use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::{
     delegation::Delegation,
@@ -24,7 +24,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::{Label as _, RelayCause, WorkerHandshake},
     runtime::clock,
-    shard::{Shard, gateway::Gateway, workers::host::Host as _},
+    shard::{Shard, gateway::Gateway, session_moves::MOVE_TIMEOUT, workers::host::Host as _},
     state::admission::NewSession,
     trace::{Actor, Cause},
     worker::{
@@ -164,17 +164,25 @@ pub(super) async fn offer<B>(
     Err(unavailable("the worker did not reply\n"))
 }
 
-/// Offers a handshake that another node has accepted. That node has paced and counted it, and serves the client if
-/// this fails, so it neither waits for a worker nor counts as a refusal.
+/// Offers a handshake that another node has accepted. That node has counted it, and serves the client if this fails,
+/// so it neither waits for a worker nor counts as a refusal.
+///
+/// If it `is_guarded`, the application checks the client a second time, which counts against `workers.connect_rate`.
+/// It skips that queue, because the client has already waited in the other node's.
 pub(super) async fn repeat<B>(
     shard: &Rc<Shard>,
     client: &ClientInfo,
     delegation: Delegation,
     request: &Request<B>,
     new_session: &mut NewSession,
+    is_guarded: bool,
 ) -> Result<(Offer, Acceptance), RelayCause> {
     await_old_connection(shard, client).await;
-    let (settings, now) = (shard.context().settings().clone(), clock::now());
+    let settings = shard.context().settings().clone();
+    let rate = if is_guarded { settings.config.workers.connect_rate as u64 } else { 0 };
+    // The guards get the other half of the time.
+    let turn = timeout(MOVE_TIMEOUT / 2, shard.context().workers.pacing().next_turn(rate)).await;
+    let (turn, now) = (turn.map_err(|_| RelayCause::Unavailable)?, clock::now());
     let description = || {
         let mut description = describe(&settings.config, client, delegation, request, false);
         (description["compare"], description["repeated"]) = (true.into(), true.into());
@@ -186,6 +194,9 @@ pub(super) async fn repeat<B>(
     };
     let begun = is_ready(shard.context(), now).then(|| shard.with(begin));
     let (conn, verdict) = begun.flatten().ok_or(RelayCause::Unavailable)?;
+    if let Some(turn) = turn {
+        turn.spend(now);
+    }
     let offer = Offer { shard: shard.clone(), conn };
     match verdict.await {
         Ok(_) if !delegation.still_holds(shard.context()) => Err(RelayCause::Version),

@@ -4,9 +4,14 @@
 //! - Behind a balancer with sticky sessions no request crosses nodes, so none is held.
 //! - Neither WebSockets nor a single stray poll make the balancer count as one that spreads polls.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
+
+use crate::logging::log_limit::excerpt;
 
 /// The balancer counts as sticky after this many upgrades during which no request of a new session has crossed nodes.
 const LOCAL_UPGRADES: u8 = 32;
@@ -21,6 +26,8 @@ const DISAGREEMENTS_MAX: u32 = 8;
 /// disagreement doubles it.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The most names of differing properties that a node keeps.
+const DIFFERENCES_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct MovePolicy(Mutex<Recent>);
@@ -32,6 +39,7 @@ struct Recent {
     expiries: u8,
     disagreements: u32,
     pause: Option<(Instant, Duration)>,
+    differences: BTreeSet<String>,
 }
 
 impl MovePolicy {
@@ -81,6 +89,16 @@ impl MovePolicy {
         if recent.disagreements >= DISAGREEMENTS_MAX && !recent.is_paused(now) {
             recent.pause = Some((now, recent.pause.map_or(PAUSE_MIN, |(_, last)| PAUSE_MAX.min(last * 2))));
         }
+    }
+
+    /// Records the properties in which a handshake that this node has repeated differs from the first.
+    pub(crate) fn note_differences(&self, names: BTreeSet<&str>) {
+        self.0.lock().differences = names.into_iter().take(DIFFERENCES_MAX).map(excerpt).collect();
+    }
+
+    /// The names from the last such handshake.
+    pub(crate) fn differences(&self) -> BTreeSet<String> {
+        self.0.lock().differences.clone()
     }
 
     /// Whether new sessions stay, so that the application's guards do not run twice in vain.

@@ -63,8 +63,10 @@ struct Outage {
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
     outage: Mutex<Outage>,
-    /// The bucket of `workers.connect_rate`. Tokio's mutex is fair, so its waiters are the queue.
-    queue: sync::Mutex<Bucket>,
+    /// Tokio's mutex is fair, so its waiters are the queue of `workers.connect_rate`.
+    queue: sync::Mutex<()>,
+    /// The bucket of that rate. Its waiters are the head of the queue, and the handshakes that skip the queue.
+    bucket: sync::Mutex<Bucket>,
 }
 
 /// The head of the queue of `workers.connect_rate`. Dropping it passes the turn on unused.
@@ -80,10 +82,16 @@ impl Turn<'_> {
 }
 
 impl Pacing {
-    /// Waits until the rate allows another handshake. Returns `None` at once for the rate 0.
+    /// Waits in the queue until the rate allows another handshake. Returns `None` for the rate 0.
     pub(crate) async fn turn(&self, per_second: u64) -> Option<Turn<'_>> {
+        let _head = self.queue.lock().await;
+        self.next_turn(per_second).await
+    }
+
+    /// Like [`Pacing::turn`], but ahead of all that wait behind the head of the queue.
+    pub(crate) async fn next_turn(&self, per_second: u64) -> Option<Turn<'_>> {
         let rate = Rate::per_second(per_second, 1 + per_second.div_ceil(BURST_SHARE))?;
-        let bucket = self.queue.lock().await;
+        let bucket = self.bucket.lock().await;
         let wait = bucket.wait(rate, 1, clock::now());
         if !wait.is_zero() {
             sleep(wait).await;

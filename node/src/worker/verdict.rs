@@ -1,5 +1,7 @@
 //! The content of the frames `ACCEPT` and `REFUSE`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +26,9 @@ pub(crate) struct Acceptance {
 pub(crate) struct Findings {
     /// A hash of what they have left on the request.
     pub(crate) digest: String,
+    /// A hash for each property of the request, which together cover the same as `digest`. A worker may omit them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) properties: Option<BTreeMap<String, String>>,
     /// Whether a guard has seen the request.
     pub(crate) guarded: bool,
     /// Whether one has seen it that a stock server runs only once for a session.
@@ -34,8 +39,57 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    /// The digest covers the session.
+    /// Leaves these properties out of comparisons. One that only the other side keeps still differs.
+    pub(crate) fn ignoring(mut self, names: &[String]) -> Findings {
+        if let Some(properties) = &mut self.properties {
+            properties.retain(|name, _| !names.contains(name));
+        }
+        self
+    }
+
+    /// The digest and the properties each cover the session.
     pub(crate) fn agree_with(&self, other: &Findings) -> bool {
-        (&self.digest, self.guarded, self.once) == (&other.digest, other.guarded, other.once)
+        let has_same_properties = self.properties.is_some() && self.properties == other.properties;
+        (self.guarded, self.once) == (other.guarded, other.once) && (self.digest == other.digest || has_same_properties)
+    }
+
+    /// The names of the properties that differ or that one side lacks. Empty unless both workers have listed theirs.
+    pub(crate) fn differences<'a>(&'a self, other: &'a Findings) -> BTreeSet<&'a str> {
+        let (Some(own), Some(others)) = (&self.properties, &other.properties) else { return BTreeSet::new() };
+        own.keys().chain(others.keys()).filter(|name| own.get(*name) != others.get(*name)).map(String::as_str).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings(digest: &str, properties: &[(&str, &str)]) -> Findings {
+        let properties = properties.iter().map(|&(name, digest)| (name.to_owned(), digest.to_owned())).collect();
+        Findings { digest: digest.to_owned(), properties: Some(properties), guarded: true, ..Findings::default() }
+    }
+
+    #[test]
+    fn a_property_may_differ_only_if_both_sides_ignore_it() {
+        let ignored = ["id".to_owned()];
+        let first = findings("a", &[("id", "1"), ("user", "ann")]).ignoring(&ignored);
+        let second = findings("b", &[("id", "2"), ("user", "ann")]);
+        assert!(!first.agree_with(&second));
+        assert_eq!(first.differences(&second), BTreeSet::from(["id"]));
+        assert!(first.agree_with(&second.ignoring(&ignored)));
+
+        let guest = findings("c", &[("id", "3")]).ignoring(&ignored);
+        assert!(!first.agree_with(&guest));
+        assert_eq!(guest.differences(&first), BTreeSet::from(["user"]));
+    }
+
+    #[test]
+    fn without_properties_the_digest_decides() {
+        let whole = |digest: &str| Findings { properties: None, ..findings(digest, &[]) };
+        let listed = findings("a", &[("id", "1")]).ignoring(&["id".to_owned()]);
+        assert!(listed.agree_with(&whole("a")));
+        assert!(!listed.agree_with(&whole("b")));
+        assert!(!whole("a").agree_with(&whole("b")));
+        assert!(listed.differences(&whole("b")).is_empty());
     }
 }

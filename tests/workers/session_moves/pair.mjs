@@ -5,8 +5,10 @@ import { existsSync, readFileSync, rmSync } from "node:fs";
 import { Agent } from "node:http";
 import { createConnection } from "node:net";
 import { join } from "node:path";
+import { connect, setDefaultCACertificates } from "node:tls";
 import { fileURLToPath } from "node:url";
 import { io } from "socket.io-client";
+import { issue } from "../../support/certificates.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
 import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
 import { until } from "../../support/wait.mjs";
@@ -19,8 +21,8 @@ export async function upgraded(socket) {
   return socket;
 }
 
-/** `env` is for both instances, and `ofB` for the second. Unless polls are `sticky`, some have already crossed from `a` to `b`. */
-export async function startPair(test, language, env, { ofB = {}, sticky = false } = {}) {
+/** `env` is for both instances, and `ofB` for the second. Unless polls are `sticky`, some have already crossed from `a` to `b`. With `tls` the application serves HTTPS. */
+export async function startPair(test, language, env, { ofB = {}, sticky = false, tls = false } = {}) {
   const shared = freshFolder();
   const service = new Service({
     command: script(language, "server"),
@@ -30,8 +32,14 @@ export async function startPair(test, language, env, { ofB = {}, sticky = false 
   }, { test });
   const machines = await Promise.all([service.machine(), service.machine()]);
   await service.list(...machines);
-  const start = (machine, own) =>
-    service.start(machine, { env: { STARLING_SERVER__ADMIN_LISTEN: `${machine.address}:${ADMIN_PORT}`, ...own } }).ready();
+  const credentials = tls && issue("pair", { names: machines.map(({ address }) => address) });
+  if (tls) setDefaultCACertificates([credentials.cert]);
+  const start = (machine, own) => {
+    const TLS = tls ? JSON.stringify(credentials) : "";
+    const instance = service.start(machine, { env: { STARLING_SERVER__ADMIN_LISTEN: `${machine.address}:${ADMIN_PORT}`, TLS, ...own } });
+    if (tls) instance.url = instance.url.replace("http:", "https:");
+    return instance.ready();
+  };
   const [a, b] = await Promise.all([start(machines[0], { NAME: "a" }), start(machines[1], { NAME: "b", ...ofB })]);
   await service.healthy();
 
@@ -48,7 +56,7 @@ export async function startPair(test, language, env, { ofB = {}, sticky = false 
    * resolves, by default after the reply to the upgrade, so that no result depends on the length of the node's hold.
    */
   function open({ requestsAfter, upgradeAfter, onWebSocket, ...options } = {}) {
-    const agent = new Agent();
+    const agent = Object.assign(new Agent(), tls && { protocol: "https:" });
     let requests = 0;
     let noteReply;
     const replied = new Promise((resolve) => (noteReply = resolve));
@@ -56,7 +64,7 @@ export async function startPair(test, language, env, { ofB = {}, sticky = false 
       const isUpgrade = Boolean(request.headers?.Upgrade);
       const number = isUpgrade ? 1 : requests++ * (sticky ? 2 : 1);
       void Promise.resolve(isUpgrade ? upgradeAfter : number > 0 && (requestsAfter ?? replied)).then(() => {
-        const connection = createConnection({ ...request, host: machines[number % 2].address });
+        const connection = (tls ? connect : createConnection)({ ...request, host: machines[number % 2].address });
         done(null, connection);
         if (isUpgrade) connection.once("data", noteReply).prependOnceListener("data", () => onWebSocket?.(connection));
       });

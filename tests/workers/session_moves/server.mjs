@@ -1,14 +1,16 @@
 // An application whose guards `GUARDS` selects. Each client receives what its instance knows of it.
 
+import { randomUUID } from "node:crypto";
 import { appendFileSync, mkdirSync, readFile, writeFile } from "node:fs";
 import { createServer } from "node:http";
+import { createServer as createSecureServer } from "node:https";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import express from "express";
 import session from "express-session";
 import { Server } from "socket.io";
 
-const { GUARDS, NAME, SHARED, PING_INTERVAL = 25_000 } = process.env;
+const { GUARDS, NAME, SHARED, TLS, PING_INTERVAL = 25_000 } = process.env;
 const record = (line) => appendFileSync(join(SHARED, "log"), `${line}\n`);
 
 class FileStore extends session.Store {
@@ -23,10 +25,11 @@ class FileStore extends session.Store {
 
 const store = GUARDS === "memory" ? new session.MemoryStore() : new FileStore();
 const sessions = session({ secret: "a secret", store, resave: false, saveUninitialized: false, rolling: true });
-const server = createServer(express().use(sessions).use(({ query, session }, response) => {
+const app = express().use(sessions).use(({ query, session }, response) => {
   session.passport = { user: query.user };
   response.end();
-}));
+});
+const server = TLS ? createSecureServer(JSON.parse(TLS), app) : createServer(app);
 
 /** Makes the first holder of a ticket its user. */
 function spendTicket(request) {
@@ -45,7 +48,9 @@ function spendTicket(request) {
 async function guard(request, response, next) {
   const [name, fault] = request.headers["x-fault"]?.split("=") ?? [];
   spendTicket(request);
+  if (request.headers["x-log"]) [request.id, request.headers["x-log"]] = [randomUUID(), randomUUID()];
   if (request.headers["x-visit"]) request.session.visit = NAME;
+  if (name === NAME && fault === "admin") request["role\u001b\ud800"] = fault;
   if (name === NAME && fault === "slow") await setTimeout(3000);
   next(name === NAME && fault === "refuse" ? new Error("refused") : undefined);
 }
@@ -62,6 +67,12 @@ const io = new Server(server, {
 if (GUARDS === "files" || GUARDS === "memory") for (const middleware of [sessions, guard]) io.engine.use(middleware);
 // With a listener of its own, the HTTP server gets each handshake too.
 if (GUARDS === "listener" || GUARDS === "memory") server.prependListener("request", (request) => (request.isSeen = true));
+if (GUARDS === "counter") {
+  io.engine.use((request, _, next) => {
+    if (!request._query.sid) record(`handshake ${NAME} ${Date.now()}`);
+    next();
+  });
+}
 io.engine.on("connection_error", () => record("connection_error"));
 io.use((socket, next) => {
   record(`use ${socket.handshake.auth.name}`);
@@ -70,6 +81,7 @@ io.use((socket, next) => {
 io.on("connection", (socket) => {
   const { request, handshake } = socket;
   socket.on("echo", (text, reply) => reply(text));
-  socket.emit("you", { instance: NAME, user: request.user ?? request.session?.passport?.user, room: handshake.query.room });
+  const certificate = TLS ? request.socket.getPeerCertificate() : undefined;
+  socket.emit("you", { instance: NAME, user: request.user ?? request.session?.passport?.user, room: handshake.query.room, certificate });
 });
 server.listen(8080);

@@ -4,6 +4,7 @@ import os
 from http.cookies import SimpleCookie
 from pathlib import Path
 from urllib.parse import parse_qs
+from uuid import uuid4
 
 SERVER, GUARDS, NAME, SHARED = (os.environ[name] for name in ("SERVER", "GUARDS", "NAME", "SHARED"))
 
@@ -44,6 +45,7 @@ def serve_flask():
 
     def guard(environ, start_response):
         environ["user"] = user_of(environ["QUERY_STRING"], environ.get("HTTP_COOKIE"))
+        environ["request_id"] = uuid4()
         return inner(environ, start_response)
 
     if GUARDS:
@@ -81,6 +83,7 @@ def serve_asgi():
     async def guard(scope, receive, send):
         if scope["type"] != "lifespan":
             scope["user"] = user_of(scope["query_string"].decode(), dict(scope["headers"]).get(b"cookie", b"").decode())
+            scope["state"]["request_id"] = uuid4()
         await app(scope, receive, send)
 
     uvicorn.run(guard if GUARDS else app, host="0.0.0.0", port=8080, log_level="warning")
@@ -92,6 +95,7 @@ def serve_aiohttp():
     @web.middleware
     async def guard(request, handler):
         request["user"] = user_of(request.query_string, request.headers.get("cookie"))
+        request["request_id"] = uuid4()
         return await handler(request)
 
     app = web.Application(middlewares=[guard] if GUARDS else [])

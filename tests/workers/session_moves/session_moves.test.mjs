@@ -13,6 +13,14 @@ await isolate();
 const headers = (extraHeaders) => ({ extraHeaders });
 const echo = (socket, text) => socket.timeout(WAIT_MS).emitWithAck("echo", text);
 
+/** The properties that `status` names as the reason for relays. */
+async function differing(instance) {
+  let names;
+  const areNamed = async () => (names = /another result for (.*)\. Remedy: .*move_ignored_properties/.exec((await instance.command(["status"])).stdout)?.[1]);
+  await until(areNamed, WAIT_MS, () => "status to name a property");
+  return names;
+}
+
 /** Returns the cookie of a new session. */
 async function signIn({ url }, user) {
   return (await fetch(`${url}/?user=${user}`)).headers.get("set-cookie").split(";")[0];
@@ -59,6 +67,8 @@ test("without guards every session moves, and counts once", async (t) => {
 test("with middleware a session moves only if both instances find the same user", async (t) => {
   const { a, check, log } = await startPair(t, "node", { GUARDS: "files" });
   const cookie = await signIn(a, "ann");
+  await check(headers({ cookie, "x-log": "1" }), { instance: "a", user: "ann" }, "identity");
+  assert.equal(await differing(a), '"headers.x-log", "id"');
   await check(headers({ cookie }), { instance: "b", user: "ann" });
   await check({}, { instance: "b" });
   await check(headers({ "x-visit": "1" }), { instance: "a" }, "cookie");
@@ -67,6 +77,33 @@ test("with middleware a session moves only if both instances find the same user"
   await check(headers({ "x-ticket": "two" }), { instance: "a", user: "two" }, "ticket");
   await check(headers({ "x-fault": "b=slow" }), { instance: "a" }, "unavailable");
   assert.deepEqual(log().filter((line) => !line.startsWith("use")), ["checked one", "checked two"]);
+});
+
+test("a session moves in spite of the properties that the operator has listed, and of no others", async (t) => {
+  const { a, check } = await startPair(t, "node", { GUARDS: "memory", STARLING_CLUSTER__MOVE_IGNORED_PROPERTIES: "id,headers.x-log" });
+  await check(headers({ "x-log": "1" }), { instance: "b" });
+  await check(headers({ "x-log": "1", "x-fault": "b=refuse" }), { instance: "a" }, "identity");
+  await check(headers({ "x-log": "1", cookie: await signIn(a, "ann") }), { instance: "a", user: "ann" }, "identity");
+  assert.equal(await differing(a), '"session", "sessionID"');
+  await check(headers({ "x-log": "1", "x-fault": "b=admin" }), { instance: "a" }, "identity");
+  assert.equal(await differing(a), '"role\\u{1b}\ufffd"');
+});
+
+test("an HTTPS server is no guard, and its sockets keep their TLS members", async (t) => {
+  const { check } = await startPair(t, "node", {}, { tls: true });
+  await check({ query: { room: "7" } }, { instance: "b", room: "7", certificate: {} });
+});
+
+test("a repeated handshake counts against workers.connect_rate", async (t) => {
+  const RATE = 4;
+  const { b, open, log } = await startPair(t, "node", { GUARDS: "counter" }, { ofB: { STARLING_WORKERS__CONNECT_RATE: String(RATE) } });
+  const start = Date.now();
+  const sockets = await Promise.all([...Array(12).keys()].map(() => upgraded(open())));
+  await b.connect();
+  const times = log().filter((line) => line.startsWith("handshake b")).map((line) => Number(line.split(" ")[2]));
+  // The rate allows a burst of two. A late process can only make the times later.
+  assert.ok(times.every((time, index) => time - start >= ((index - 2) * 1000) / RATE), `${times.map((time) => time - start)}`);
+  assert.ok(sockets.some(({ you }) => you.instance === "b"));
 });
 
 for (const language of ["node", "python"]) {
@@ -108,17 +145,18 @@ test("a listener of the HTTP server is a guard, and a session stays if the other
   await check({}, { instance: "a" }, "version");
 });
 
-for (const SERVER of ["threading", "asgi", "aiohttp"]) {
+for (const [SERVER, requestId, user] of [["threading", "request_id", "user"], ["asgi", "state.request_id", "scope.user"], ["aiohttp", "request.request_id", "request.user"]]) {
   test(`without middleware every session moves (Python, ${SERVER})`, async (t) => {
     const { check } = await startPair(t, "python", { SERVER });
     await check({ query: { ticket: "one" }, ...headers({ authorization: "x" }) }, { instance: "b" });
   });
 
   test(`with middleware a session moves only if both instances find the same user (Python, ${SERVER})`, async (t) => {
-    const { check, log } = await startPair(t, "python", { SERVER, GUARDS: "middleware" });
+    const { a, check, log } = await startPair(t, "python", { SERVER, GUARDS: "middleware", STARLING_CLUSTER__MOVE_IGNORED_PROPERTIES: requestId });
     await check(headers({ cookie: "known=all" }), { instance: "b", user: "ann" });
     await check(headers({ cookie: "known=a" }), { instance: "a", user: "ann" }, "identity");
     await check(headers({ cookie: "known=b" }), { instance: "a" }, "identity");
+    assert.equal(await differing(a), `"${user}"`);
     await check({ query: { ticket: "one" } }, { instance: "a", user: "one" }, "ticket");
     assert.deepEqual(log(), ["checked one"]);
   });

@@ -104,7 +104,7 @@ impl FirstRequest {
         acceptance: Option<&Acceptance>,
     ) -> Result<Movable, RelayCause> {
         let settings = node.settings();
-        self.findings = findings(request, acceptance)?;
+        self.findings = findings(request, acceptance)?.ignoring(&settings.config.cluster.move_ignored_properties);
         let is_cautious = settings.config.cluster.move_sessions != MoveSessions::Always;
         if is_cautious {
             check_repeatable(request, &self.findings)?;
@@ -139,14 +139,29 @@ impl FirstRequest {
         (self.announced == Announced::of(session)).then_some(remote).zip(request.body(()).ok())
     }
 
-    /// Checks that the second node has accepted the same client as the first.
-    pub(super) fn compare<B>(&self, request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<(), RelayCause> {
-        match findings(request, acceptance) {
-            Ok(findings) if findings.agree_with(&self.findings) => Ok(()),
+    /// Whether a repetition of this handshake runs guards of the application.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.findings.guarded || self.findings.once
+    }
+
+    /// Checks that the second node has accepted the same client as the first, and otherwise records what differs.
+    pub(super) fn compare<B>(
+        &self,
+        node: &NodeState,
+        request: &Request<B>,
+        acceptance: Option<&Acceptance>,
+    ) -> Result<(), RelayCause> {
+        let second = match findings(request, acceptance) {
+            Ok(findings) => findings.ignoring(&node.settings().config.cluster.move_ignored_properties),
             // The first node has set no cookie, so this one lacks the client's session.
-            Ok(_) | Err(RelayCause::Cookie) => Err(RelayCause::Identity),
-            Err(cause) => Err(cause),
+            Err(RelayCause::Cookie) => return Err(RelayCause::Identity),
+            Err(cause) => return Err(cause),
+        };
+        if second.agree_with(&self.findings) {
+            return Ok(());
         }
+        node.move_policy.note_differences(second.differences(&self.findings));
+        Err(RelayCause::Identity)
     }
 }
 

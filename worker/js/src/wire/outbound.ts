@@ -106,6 +106,8 @@ export interface Publication {
 /** What the application's guards have made of a handshake. */
 export interface Findings {
   digest: string;
+  /** A digest for each property of the request. */
+  properties?: Record<string, string> | undefined;
   guarded: boolean;
   once: boolean;
 }

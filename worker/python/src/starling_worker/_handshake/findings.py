@@ -17,12 +17,21 @@ from enum import Enum
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from .._wire.environ import AIOHTTP
 from . import additions
 
 # The levels down to which objects of a class are read. They lead to pools and caches.
 _CLASS_DEPTH = 2
 _PLAIN_DEPTH = 8
+# For each property of the request.
 _MAX_VALUES = 10_000
+# With more, only the digest of all is sent, because the handshake must fit into one frame between nodes.
+_MAX_PROPERTIES = 100
+_MAX_NAME_LENGTH = 100
+# 128 bits in hexadecimal.
+_PROPERTY_DIGEST_LENGTH = 32
+# The other parts of an environ give their own name to their properties.
+_PREFIXES = {"environ": "", AIOHTTP: "request."}
 _SCALARS = (type(None), bool, int, float, str, bytes, Decimal, UUID)
 # These describe the process's own server, or its connection to the worker.
 _OF_PROCESS = {"SERVER_NAME", "SERVER_PORT", "SERVER_SOFTWARE", "REMOTE_PORT", "server"}
@@ -47,6 +56,8 @@ class Findings(NamedTuple):
     """Whether a guard has seen the request."""
     once: bool = False
     """Whether one has seen it that a stock server runs only once for a session."""
+    properties: dict[str, str] | None = None
+    """A digest for each property of the request. Together they cover all that `digest` does."""
 
 
 def has_middleware() -> bool:
@@ -64,26 +75,58 @@ def has_connect_handler(eio: Any) -> bool:
     return not f"{getattr(eio.handlers.get('connect'), '__module__', None)}.".startswith(_PASSING)
 
 
-def digest(before: Mapping[str, Any], after: Mapping[str, Any], variables: Mapping[str, object]) -> str:
+def of_changes(before: Mapping[str, Any], after: Mapping[str, Any], variables: Mapping[str, object]) -> Findings:
     """Covers the changes to an environ, and the context variables that middleware has set."""
-    outline = _Outline()
     try:
-        changes = {
-            part: [
-                {str(key): outline.of(value, 1) for key, value in changed.items() if key not in _OF_PROCESS},
-                removed,
-            ]
-            for part, (changed, removed) in additions.changes(before, after).items()
-        }
-        # Tracing agents keep their spans in context variables.
-        context = {name: outline.of(value, _CLASS_DEPTH + 1) for name, value in variables.items()}
-        return hashlib.sha256(json.dumps([changes, context], sort_keys=True, default=str).encode()).hexdigest()
+        parts = additions.changes(before, after)
     except (ValueError, RuntimeError):
-        return unique()
+        return incomparable()
+    changes: dict[str, object] = {}
+    entries: list[tuple[str, object]] = []
+    for part, (changed, removed) in parts.items():
+        outlines = {key: _outline(value, 1) for key, value in changed.items() if key not in _OF_PROCESS}
+        changes[part] = [{str(key): outline for key, outline in outlines.items()}, removed]
+        entries += [(_name(part, key), outline) for key, outline in outlines.items()]
+        entries += [(_name(part, key), None) for key in removed]
+    # Tracing agents keep their spans in context variables.
+    context = {name: _outline(value, _CLASS_DEPTH + 1) for name, value in variables.items()}
+    entries += [(_name("context", name), outline) for name, outline in context.items()]
+    return Findings(_digest([changes, context]), properties=_digests(entries))
 
 
-def unique() -> str:
+def incomparable() -> Findings:
+    return Findings(_unique())
+
+
+def _unique() -> str:
     return secrets.token_hex(16)
+
+
+def _digest(outline: object) -> str:
+    return hashlib.sha256(json.dumps(outline, sort_keys=True, default=str).encode()).hexdigest()
+
+
+def _name(part: str, key: object) -> str:
+    return _PREFIXES.get(part, f"{part}.") + (key.decode("latin-1") if isinstance(key, bytes) else str(key))
+
+
+def _digests(entries: list[tuple[str, object]]) -> dict[str, str] | None:
+    """Properties whose names are shortened to the same one share a digest."""
+    if len(entries) > _MAX_PROPERTIES:
+        return None
+    digests: dict[str, str] = {}
+    for entry in entries:
+        # A node refuses JSON with a surrogate.
+        name = entry[0][:_MAX_NAME_LENGTH].encode(errors="replace").decode()
+        digests[name] = _digest([digests.get(name), entry])[:_PROPERTY_DIGEST_LENGTH]
+    return digests
+
+
+def _outline(value: object, depth: int) -> object:
+    try:
+        return _Outline().of(value, depth)
+    except (ValueError, RuntimeError):
+        return _unique()
 
 
 class _Outline:

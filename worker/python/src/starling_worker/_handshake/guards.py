@@ -159,8 +159,8 @@ class Guards:
         _complete(to, plain := self._build(request))
         findings = Findings()
         if is_compared:
-            digest = _findings.digest(plain, environ, variables) if replay.arrival else _findings.unique()
-            findings = Findings(digest, replay.has_passed_middleware)
+            findings = _findings.of_changes(plain, environ, variables) if replay.arrival else _findings.incomparable()
+            findings = findings._replace(guarded=replay.has_passed_middleware)
         additions = self._save(plain, environ, variables) if connection.link.resumes else None
         return Accepted(environ, headers, additions, findings)
 
