@@ -27,6 +27,8 @@ from test_core import OPTIONS, PUBLISH, SETTINGS, SYNC, upgraded
 
 HELLO, BROADCAST, BROADCAST_ACK, PING, POSITION, RESENT = 65, 73, 74, 86, 91, 105
 DIAL, TO_ONE, TO_ALL, HANG_UP = 114, 115, 116, 117
+HANDSHAKE = {"method": "GET", "url": "/socket.io/?EIO=4", "headers": [], "address": "127.0.0.1", "secure": False}
+OPENING = frame(3, u64(1), document({**HANDSHAKE, "transport": "websocket", "protocol": 4}))
 
 
 def listing(nodes):
@@ -151,6 +153,22 @@ def test_a_process_has_one_socket_and_writes_a_broadcast_once(monkeypatch):
     assert [node for node in mock.received if mock.kinds(node, PING)] == [1]
 
 
+def test_a_local_broadcast_goes_only_to_the_one_node_with_clients(mock):
+    def receivers():
+        before = {node: len(mock.kinds(node, BROADCAST)) for node in mock.received}
+        mock.server.emit("local", ignore_queue=True)
+        return [node for node in mock.run().received if len(mock.kinds(node, BROADCAST)) > before[node]]
+
+    mock.run().worker.receive(mock.sockets[1], OPENING)
+    assert receivers() == [1]
+    assert mock.kinds(1, POSITION) == []
+    # The stamp of another sender's removal must reach every link.
+    mock.send(1, frame(50, u32(1), u64(7), u64(1)))
+    assert [receivers(), receivers()] == [[1, 2, 3], [1]]
+    mock.worker.receive(mock.sockets[1], frame(42, u32(mock.carried[2]), blob(OPENING)))
+    assert receivers() == [1, 2, 3]
+
+
 def test_input_causes_no_search_for_nodes(mock, monkeypatch):
     mock.run(ticks=1)
     monkeypatch.setattr(Discovery, "due", lambda *_: pytest.fail("the search visits every node"))
@@ -172,9 +190,7 @@ def test_a_node_that_the_mesh_does_not_reach_gets_a_socket_until_the_mesh_return
 def test_a_socket_with_clients_stays_when_the_mesh_returns(mock):
     mock.no_udp.add(3)
     mock.run().no_udp.clear()
-    handshake = {"method": "GET", "url": "/socket.io/?EIO=4", "headers": [], "address": "127.0.0.1", "secure": False}
-    opening = frame(3, u64(1), document({**handshake, "transport": "websocket", "protocol": 4}))
-    mock.worker.receive(mock.sockets[3], opening)
+    mock.worker.receive(mock.sockets[3], OPENING)
     assert mock.run(ticks=20).transports() == ([1, 3], [2])
 
 

@@ -150,7 +150,7 @@ class Emitter:
             if callback:
                 self._broadcast_with_ack(target, packet, callback)
             elif is_local or (self._is_isolated and not (for_replay or any(map(self._links.rules.has_history, names)))):
-                self._links.send_all(outgoing.broadcast(target, outgoing.OWN_SOCKETS, packet), target.rooms)
+                self._links.send_local(outgoing.broadcast(target, outgoing.OWN_SOCKETS, packet), target.rooms)
             else:
                 self._links.broadcast(target, packet, for_replay)
             if not for_replay and self._links.rules.retains(event):

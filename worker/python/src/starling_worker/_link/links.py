@@ -211,6 +211,18 @@ class Links:
             hold = hold_seconds(len(self._links)) if buckets and not link.interest.may_have(buckets) else 0
             link.send(numbered, hold)
 
+    def send_local(self, frame: bytes, rooms: Iterable[str]) -> None:
+        """Sends a broadcast for this worker's sockets.
+
+        If one node has them all and they end with its link, no node could resend the frame, so it gets no position. A
+        stamp must stay in the backlog, so the frame that follows one does.
+        """
+        links = [link for link in self._links if link.has_had_clients]
+        if self.keeps_sessions or self.removals.is_stamp_due or len(links) > 1:
+            self.send_all(frame, rooms)
+        elif links:
+            links[0].send(frame)
+
     def send_change(self, frame: bytes) -> None:
         """Sends a bulk operation, which a later query must see."""
         for link in self._links:

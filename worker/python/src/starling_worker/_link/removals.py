@@ -27,6 +27,10 @@ class Removals:
         self._version = 0
         self._stamped = 0
 
+    @property
+    def is_stamp_due(self) -> bool:
+        return self._stamped < self._version
+
     def note(self, removals: Iterable[tuple[int, int]]) -> None:
         for sender, position in removals:
             if sender in self._latest and position <= self._latest[sender].position:
