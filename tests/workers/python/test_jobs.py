@@ -1,7 +1,9 @@
 """The emitter, and workers that fork, or emit and end."""
 
 import asyncio
+import http.client
 import os
+import socket
 import subprocess
 import sys
 
@@ -19,6 +21,8 @@ from harness import (
     until,
 )
 from starling_worker import Emitter, StarlingError, use_starling
+from starling_worker._adapter.exchange import exchange
+from starling_worker._adapter.sender import Sender
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -67,6 +71,58 @@ def test_emitter_raises_the_cause_of_a_failure(cluster):
             emitter.disconnect("lobby")
 
 
+async def test_a_batch_shares_requests_and_loses_nothing(cluster, urls, clients, monkeypatch):
+    client, sizes, send = await clients.connect(urls[1]), [], Sender.send
+    monkeypatch.setattr(Sender, "send", lambda self, frames: (sizes.append(len(frames)), send(self, frames)))
+
+    def work(emitter):
+        with pytest.raises(ZeroDivisionError), emitter.batch() as batch:
+            batch.enter_room(client.id, "batched")
+            for n in range(600):
+                batch.emit("n", n, to="batched" if n % 100 == 0 else "nobody")
+            batch.emit("large", bytes(200_000), to="nobody")
+            batch.emit("n", 600, to="batched")
+            raise ZeroDivisionError
+        batch.emit("n", 700, to="batched")
+
+    with Emitter(cluster.nodes[0].admin, key=WORKER_KEY) as emitter:
+        await asyncio.to_thread(work, emitter)
+    assert await client.received(8) == [("n", n) for n in range(0, 800, 100)]
+    assert [size > 200_000 for size in sizes] == [False, False, True, False, False]
+
+
+def test_a_batch_raises_its_failure_with_the_number_of_operations(cluster):
+    emitter = Emitter(cluster.nodes[0].admin)
+    with pytest.raises(StarlingError, match="HTTP 401: .*affected: 2"), emitter.batch() as batch:
+        batch.emit("n")
+        batch.emit("n")
+    with emitter.batch() as batch:
+        batch.emit("n")
+        with pytest.raises(StarlingError, match="affected: 2"):
+            batch.emit("n", bytes(200_000))
+
+
+CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nf\r\n{"problems":[]}\r\n0\r\n\r\n'
+PLAIN = b'HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{"problems":[]}'
+
+
+@pytest.mark.parametrize(
+    ("reply", "will_close"),
+    [(PLAIN, False), (CHUNKED, False), (PLAIN.replace(b"OK", b"OK\r\nconnection: close"), True)],
+)
+def test_emitter_reads_a_confirmation_that_a_proxy_has_rewritten(reply, will_close):
+    near, far = socket.socketpair()
+    with near, far:
+        near.settimeout(TIMEOUT)
+        for _ in range(2):
+            far.sendall(reply)
+            assert exchange(near, "/", "", b"frames") == (200, {"problems": []}, will_close)
+        far.sendall(reply[:-8])
+        far.shutdown(socket.SHUT_WR)
+        with pytest.raises(http.client.IncompleteRead):
+            exchange(near, "/", "", b"frames")
+
+
 PRELUDE = """
 import asyncio, multiprocessing, os, socketio, sys, time
 from starling_worker import Emitter, use_starling
@@ -88,6 +144,17 @@ def fork(work):
 FORK = "fork(lambda: (send(sio, 0, 25), time.sleep(0.6))); send(sio, 25, 50)"
 SCRIPTS = {
     "emitter": PRELUDE + "sio = Emitter(**node); sio.emit('n', to='nobody');" + FORK + "; os._exit(0)",
+    "batch": PRELUDE
+    + """
+with Emitter(**node).batch() as batch:
+    send(batch, 25, 40)
+    if os.fork() == 0:
+        send(batch, 0, 25)
+        sys.exit()
+    os.wait()
+    send(batch, 40, 50)
+os._exit(0)
+""",
     "threading": PRELUDE + "sio = linked('threading');" + FORK,
     "gevent": "import gevent.monkey; gevent.monkey.patch_all()" + PRELUDE + "sio = linked('gevent');" + FORK,
     "multiprocessing": PRELUDE

@@ -133,7 +133,7 @@ class Worker:
             return Sender(options.seeds, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
 
         def in_child() -> Operations:
-            return Operations(child_sender(), application.server.packet_class)
+            return Operations(child_sender().send, application.server.packet_class)
 
         self.child_sender = child_sender
         parts = Parts(self.sockets, emitter, in_child, early.operations_of(application.server))

@@ -1,6 +1,7 @@
 """Emits from a process that serves no clients: a job, or a child that a worker has forked."""
 
-from collections.abc import Callable, Hashable, Sequence
+import contextlib
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from ssl import SSLContext
 from typing import Any, Self
 
@@ -20,14 +21,15 @@ from .._wire.presence import (
     parse_presence,
     presence_query,
 )
+from .batches import Collector
 from .sender import TIMEOUT_SECONDS, Sender
 
 
 class Operations:
-    """The methods of a server that reach the clients of all workers. Each returns when the nodes have the operation."""
+    """The methods of a server that reach the clients of all workers. Each passes its frames to `send`."""
 
-    def __init__(self, sender: Sender, packet_class: Any) -> None:
-        self._sender = sender
+    def __init__(self, send: Callable[[bytes], None], packet_class: Any) -> None:
+        self._send = send
         self._packet_class = packet_class
 
     def emit(
@@ -50,7 +52,7 @@ class Operations:
             skipped = [sid for sid in as_list(skip_sid) if is_socket_id(sid)]
             packet = encode(self._packet_class(EVENT, namespace=namespace, data=payload_of(event, data)))
             target = Target(namespace, rooms, skipped, SKIPS_SOCKETS if skipped else "")
-            self._sender.send(outgoing.broadcast(target, 0, packet))
+            self._send(outgoing.broadcast(target, 0, packet))
 
     def send(self, data: object, **options: Any) -> None:
         """Emits the event `message`."""
@@ -65,7 +67,7 @@ class Operations:
 
     def close_room(self, room: Hashable, namespace: str | None = None) -> None:
         for name in map(room_name, as_list(room)):
-            self._sender.send(outgoing.bulk_leave(Target(namespace or "/", [name]), name))
+            self._send(outgoing.bulk_leave(Target(namespace or "/", [name]), name))
 
     def disconnect(self, sid: str, namespace: str | None = None) -> None:
         self._send_for(sid, namespace, outgoing.bulk_disconnect)
@@ -73,11 +75,13 @@ class Operations:
     def _send_for(self, sid: str, namespace: str | None, frame: Callable[[Target], bytes]) -> None:
         if not is_socket_id(sid):
             raise ValueError(f"{sid!r} is not a socket id")
-        self._sender.send(frame(Target(namespace or "/", [sid], types=ONLY_SOCKETS)))
+        self._send(frame(Target(namespace or "/", [sid], types=ONLY_SOCKETS)))
 
 
 class Emitter(Operations):
     """Emits to the clients of a cluster's workers, in the order of the calls. Threads and forked children can share it.
+
+    Each call returns when the nodes have the operation.
 
     Args:
         url: The admin address of any node, or of a load balancer in front of the nodes. Pass several, as a list or
@@ -98,7 +102,14 @@ class Emitter(Operations):
         timeout: float = TIMEOUT_SECONDS,
     ) -> None:
         seeds = parse_seeds(url)
-        super().__init__(Sender(seeds, clean_key(key, seeds[0]), _tls.context_for(seeds[0], tls), timeout), Packet)
+        self._sender = Sender(seeds, clean_key(key, seeds[0]), _tls.context_for(seeds[0], tls), timeout)
+        super().__init__(self._sender.send, Packet)
+
+    @contextlib.contextmanager
+    def batch(self) -> Iterator[Operations]:
+        """Yields an object whose operations share requests. The nodes have them all when the block has ended."""
+        with contextlib.closing(Collector(self._send)) as collector:
+            yield Operations(collector.add, Packet)
 
     def count(self, room: Hashable = None, *, namespace: str | None = None) -> Count:
         """Counts the sockets and users of a room, or of the namespace, in the whole cluster."""

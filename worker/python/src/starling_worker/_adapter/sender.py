@@ -5,9 +5,9 @@ time.
 """
 
 import contextlib
+import functools
 import http.client
 import itertools
-import json
 import os
 import secrets
 import socket
@@ -25,6 +25,7 @@ from .._link import tls as _tls
 from .._link.dialer import Dialer
 from .._wire.fields import Json
 from .._wire.presence import Query
+from .exchange import exchange
 
 TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
@@ -36,8 +37,6 @@ _FIRST_RESPONSE_SECONDS = 3
 _QUERY_SECONDS = 0.9
 _PEER_MS = 600
 _LAST_QUERY_SECONDS = 2
-# A page of users has up to 1.6 MB.
-_MAX_RESPONSE = 4 << 20
 
 
 class _Refusal(StarlingError):
@@ -55,13 +54,19 @@ def _failure(status: int, reply: Json) -> StarlingError:
     return kind(reply.get("code", "refused"), f"HTTP {status}: {reason}")
 
 
+@functools.lru_cache
+def _host_header(address: Address) -> str:
+    host = address.host.encode("idna").decode()
+    return f"Host: {Address(host, address.port)}\r\n"
+
+
 class _Channel:
     """A connection that one thread uses at a time, and the address that it was last opened to."""
 
     def __init__(self, dialer: Dialer) -> None:
         self.dialer = dialer
         self.address: Address | None = None
-        self.connection: http.client.HTTPConnection | None = None
+        self.connection: socket.socket | None = None
 
     def disconnect(self) -> None:
         if self.connection:
@@ -70,9 +75,9 @@ class _Channel:
 
     def reset(self) -> None:
         """Also discards the undelivered bytes. A node that returns may not know yet that their batch is a repeat."""
-        if self.connection and self.connection.sock:
+        if self.connection:
             with contextlib.suppress(OSError):
-                self.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.disconnect()
 
 
@@ -106,7 +111,7 @@ class Sender:
         self._seeds = seeds
         self._tls = tls
         self._key = key
-        self._headers = {"Authorization": f"Bearer {key}"} if key else {}
+        self._authorization = f"Authorization: Bearer {key}\r\n" if key else ""
         self._timeout = timeout
         # The first one is in use.
         self._addresses = deque(dict.fromkeys([*seeds, *others]))
@@ -231,18 +236,11 @@ class Sender:
     def _exchange(
         self, channel: _Channel, address: Address, path: str, body: bytes | None, seconds: float
     ) -> tuple[int, Json]:
-        if channel.connection is None or channel.connection.sock is None:
-            channel.address, channel.connection = address, http.client.HTTPConnection(address.host, address.port)
-            channel.connection.sock = channel.dialer.connect(address, lambda tcp: self._secure(tcp, address, seconds))
-        channel.connection.sock.settimeout(seconds)
-        # A node that refuses a large body replies without reading it.
-        with contextlib.suppress(ConnectionError):
-            channel.connection.request("GET" if body is None else "POST", path, body, self._headers)
-        response = channel.connection.getresponse()
-        content = response.read(_MAX_RESPONSE)
-        if response.length:
-            raise http.client.IncompleteRead(content)
-        try:
-            return response.status, dict(json.loads(content))
-        except (ValueError, TypeError):
-            return response.status, {}
+        if channel.connection is None:
+            channel.address = address
+            channel.connection = channel.dialer.connect(address, lambda tcp: self._secure(tcp, address, seconds))
+        channel.connection.settimeout(seconds)
+        response = exchange(channel.connection, path, _host_header(address) + self._authorization, body)
+        if response.will_close:
+            channel.disconnect()
+        return response.status, response.body

@@ -1,0 +1,47 @@
+"""One HTTP request of an emitter on an open connection.
+
+`http.client` sends a body in a second write, and parses headers as those of an email, which is most of a job's work
+for an emit. So it only reads the replies that are not a plain confirmation.
+"""
+
+import contextlib
+import http.client
+import json
+import re
+import socket
+from typing import NamedTuple
+
+from .._wire.fields import Json
+
+# A page of users has up to 1.6 MB.
+_MAX_RESPONSE = 4 << 20
+_CONFIRMATION = re.compile(
+    rb'HTTP/1\.1 200 OK\r\n(?:(?:content-type|date): [^\r]*\r\n|content-length: 15\r\n)+\r\n\{"problems":\[\]\}'
+)
+
+
+class Response(NamedTuple):
+    status: int
+    body: Json
+    """Empty unless the body is a JSON object."""
+    will_close: bool
+
+
+def exchange(stream: socket.socket, path: str, headers: str, body: bytes | None) -> Response:
+    """Sends a POST, or without a body a GET. `headers` are whole lines."""
+    method, length = ("GET", "") if body is None else ("POST", f"Content-Length: {len(body)}\r\n")
+    # A node that refuses a large body replies without reading it.
+    with contextlib.suppress(ConnectionError):
+        stream.sendall(f"{method} {path} HTTP/1.1\r\n{headers}{length}\r\n".encode() + (body or b""))
+    with http.client.HTTPResponse(stream) as response:
+        if _CONFIRMATION.fullmatch(response.fp.peek()):
+            return Response(200, {"problems": []}, will_close=False)
+        response.begin()
+        content = response.read(_MAX_RESPONSE)
+        if response.length:
+            raise http.client.IncompleteRead(content)
+        try:
+            reply = dict(json.loads(content))
+        except (ValueError, TypeError):
+            reply = {}
+        return Response(response.status, reply, response.will_close or not response.isclosed())
