@@ -327,8 +327,11 @@ export class StarlingAdapter extends Adapter {
   /** Resolves when the socket's node has applied its joins and leaves, is silent or is gone. It never rejects. */
   #applied(id: string): Promise<void> | undefined {
     const connection = admittedConnection(this.nsp.sockets.get(id));
-    connection?.link.writeEarly();
-    return connection && new LazyPromise(() => connection.link.syncConnection(connection.conn));
+    if (!connection) return undefined;
+    const { link, conn } = connection;
+    const synced = link.syncIfContinued(conn);
+    link.writeEarly();
+    return synced ?? new LazyPromise(() => link.syncConnection(conn));
   }
 
   async #request(call: string, query: Query, timeout?: number): Promise<unknown[]> {

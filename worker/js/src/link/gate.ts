@@ -23,6 +23,8 @@ export class Gate {
   readonly #links = new Map<Gated, Map<number, number>>();
   readonly #waits = new Map<number, { link: Gated; finish: () => void }>();
   #unfinished = 0;
+  /** The connection whose handler is going on after a wait. */
+  #continued: { link: Gated; conn: number } | undefined;
   #budget = BUDGET.burst;
   #budgetAt = 0;
   /** Present while all connections are held. */
@@ -57,6 +59,7 @@ export class Gate {
       const finish = () => {
         cancel();
         this.#waits.delete(request);
+        this.#continued = { link, conn };
         resolve();
         // By then the handler has gone on, possibly to its next join.
         setImmediate(() => this.#release(link, counts, conn));
@@ -73,7 +76,15 @@ export class Gate {
     return wait !== undefined;
   }
 
+  /** True once, for a connection whose wait has just ended. */
+  takeContinued(link: Gated, conn: number): boolean {
+    const isContinued = this.#continued?.link === link && this.#continued.conn === conn;
+    this.#continued = undefined;
+    return isContinued;
+  }
+
   #release(link: Gated, counts: Map<number, number>, conn: number): void {
+    this.#continued = undefined;
     const left = counts.get(conn)! - 1;
     if (left > 0) counts.set(conn, left);
     else counts.delete(conn);

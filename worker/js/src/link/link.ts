@@ -284,6 +284,11 @@ export class Link {
     return this.#handler.gate.wait(this, conn, request);
   }
 
+  /** As `syncConnection` after an awaited join, because the next is probably awaited too. It then needs one write. */
+  syncIfContinued(conn: number): Promise<void> | undefined {
+    return this.#handler.gate.takeContinued(this, conn) ? this.syncConnection(conn) : undefined;
+  }
+
   /** Writes the frames now, before the application can notify another process. */
   writeEarly(): void {
     if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#transport.flush();
