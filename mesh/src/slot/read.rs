@@ -117,13 +117,22 @@ impl Slots {
         }
     }
 
-    /// On the owner: reads history for another node.
+    /// On the owner: reads history for another node. The newest page comes from memory, if that holds it.
     pub(super) fn read_for_peer(&mut self, request: u64, room: RoomKey, range: Range) {
         self.open(room.slot());
         let Some(room_state) = self.slots.log(room.slot()).map(|slot_log| slot_log.room_state(&room)) else {
             return Requester::Peer(request).refuse(&mut self.cx.outputs);
         };
-        self.reader().dispatch(PendingRead::new(room, Requester::Peer(request), range, Some(room_state)));
+        // A range with a position may need the store to check that position.
+        let is_newest_page = range.newest && (range.after, range.upto) == (0, u64::MAX);
+        let pending = PendingRead::new(room, Requester::Peer(request), range, Some(room_state));
+        let view = self.slots.room_view(&pending.room).filter(|_| is_newest_page);
+        let Some(found) = view.and_then(|(_, log)| from_memory(log, pending.range)) else {
+            return self.reader().dispatch(pending);
+        };
+        let (read, now_ms) = (self.cx.outputs.next_id(), self.cx.timers.now_ms());
+        self.reads.start(read, pending);
+        self.reader().handle_read(read, Some(found), now_ms);
     }
 
     /// Handles the store's reply to `Output::Read`; `None` if the read failed.

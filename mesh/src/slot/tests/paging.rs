@@ -68,6 +68,8 @@ fn memory_alone_pages_as_the_store_does() {
     let positions = world.commit_numbers(&room, 0..23);
     assert_eq!(read_through(&mut world, 0, &room, Some(positions[0])), (texts(1..23), false));
     assert_eq!(read_through(&mut world, 0, &room, None).0, texts(0..23));
+    let newest = world.history(1, &room, Want::Page { limit: 5, since: None, reverse: false });
+    assert_eq!(payloads(&newest), texts(18..23), "for another node");
 }
 
 #[test]
