@@ -68,6 +68,8 @@ pub(crate) enum Trial {
     Routing(scripts::Routing),
     /// Measure real applications and connects under `starling start`, beside stock servers.
     Costs(scripts::Costs),
+    /// Measure an awaited join, the Python emitter and a read of history, beside stock servers with Redis.
+    Features(scripts::Features),
     /// Measure the server's memory per idle client.
     Idle(idle::Options),
     /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
@@ -138,6 +140,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             install::balancers().and_then(|_| scripts::run_on_machines("bench/scaling.mjs", options))
         }
         Trial::Costs(options) => scripts::costs(options),
+        Trial::Features(options) => scripts::run_on_machines("bench/features/main.mjs", options),
         Trial::Idle(options) => idle::command(options),
         Trial::Backend(options) => backend::command(options),
         Trial::AnyNode(options) => scripts::run_with_balancers("tests/balancers/any_node.mjs", options),

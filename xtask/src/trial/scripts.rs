@@ -244,6 +244,20 @@ pub(crate) struct Storm {
     only: String,
 }
 
+/// Options of `cargo xtask trial features`.
+#[derive(Args, Serialize)]
+pub(crate) struct Features {
+    /// Instances of each service.
+    #[arg(long, default_value_t = 3)]
+    instances: u32,
+    /// Rounds of 1,000 calls for each row.
+    #[arg(long, default_value_t = 9)]
+    rounds: u32,
+    /// Only the rows whose name contains this, such as `emitter`.
+    #[arg(long, default_value = "")]
+    only: String,
+}
+
 /// Options of `cargo xtask trial replay`.
 #[derive(Args, Serialize)]
 pub(crate) struct Replay {
