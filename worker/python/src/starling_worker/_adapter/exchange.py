@@ -16,7 +16,7 @@ from .._wire.fields import Json
 # A page of users has up to 1.6 MB.
 _MAX_RESPONSE = 4 << 20
 _CONFIRMATION = re.compile(
-    rb'HTTP/1\.1 200 OK\r\n(?:(?:content-type|date): [^\r]*\r\n|content-length: 15\r\n)+\r\n\{"problems":\[\]\}'
+    rb'HTTP/1\.1 200 OK\r\n(?:(?!(?i:connection: *close))[^\r]+\r\n)+\r\n\{"problems":\[\]\}',
 )
 
 
