@@ -73,7 +73,7 @@ async function scaleOut(language, side) {
 
 /** The goals that the results miss. @param {Partial<Record<keyof SIDES, Result>>} results */
 function missedGoals({ stock, start, balance, recover }) {
-  const goals = [[start && "without the flag, acks recover within twice the time of stock", start?.recovered <= Math.min(2 * (stock?.recovered ?? Infinity), LIMIT_MS / 1000)]];
+  const goals = [[start && "without the flag, acks recover within half the time of stock", start?.recovered <= Math.min((stock?.recovered ?? Infinity) / 2, LIMIT_MS / 1000)]];
   for (const result of [balance, recover].filter(Boolean)) {
     goals.push(["with the flag, acks are fast within 30 s and sooner than on stock", result.fast <= 30 && result.fast < (stock?.fast ?? Infinity)]);
     goals.push(["with the flag, no handshake fails", result.failures === 0]);
