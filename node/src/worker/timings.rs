@@ -65,8 +65,12 @@ impl Timings {
 
     /// Adds the times to the metrics, and returns the blocked time in milliseconds.
     pub(crate) fn add_to(&self, metrics: &Metrics) -> u64 {
-        self.names.iter().for_each(|name| drop(metrics.events.declare(name)));
-        self.handlers.iter().for_each(|(name, times)| metrics.events.declare(name).handler().merge(times));
+        self.names.iter().for_each(|name| metrics.events.declare(name).note_handler());
+        for (name, times) in &self.handlers {
+            let row = metrics.events.declare(name);
+            row.note_handler();
+            row.handler().merge(times);
+        }
         self.unhandled.iter().for_each(|(name, count)| metrics.events.find(name).add_unhandled((*count).into()));
         if let Some(exception) = self.exception.as_ref().filter(|exception| !exception.is_copy()) {
             metrics.events.find(exception.event()).add_exception();

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a fault that the node saw as often before the deploy is no finding.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::{
     metrics::events::{OTHER, Totals},
@@ -18,6 +21,8 @@ type ByName = BTreeMap<String, Totals>;
 pub(super) struct Faults<'a> {
     node: &'a NodeState,
     at_start: ByName,
+    /// The names that had a handler at the start. A worker reports those at once, but its counts only each second.
+    handled: BTreeSet<String>,
     at_replacement: ByName,
     /// The workers that had taken over by then.
     links: Vec<Arc<Link>>,
@@ -25,7 +30,9 @@ pub(super) struct Faults<'a> {
 
 impl<'a> Faults<'a> {
     pub(super) fn begin(node: &'a NodeState) -> Faults<'a> {
-        Faults { node, at_start: totals(node), at_replacement: ByName::new(), links: Vec::new() }
+        let rows = node.metrics.events.listed();
+        let handled = rows.iter().filter(|row| row.has_handler()).map(|row| row.name().to_owned()).collect();
+        Faults { node, at_start: totals(node), handled, at_replacement: ByName::new(), links: Vec::new() }
     }
 
     /// Records that the last process has been replaced.
@@ -45,7 +52,8 @@ impl<'a> Faults<'a> {
             let since = |then: &ByName| then.get(&name).map_or(now, |then| now.combine(then, u64::saturating_sub));
             // Pages send some events only when they connect, which can be before the last replacement.
             let recent = Some(since(&self.at_replacement)).filter(|it| it.received.count > 0);
-            let fault = judge(self.at_start.get(&name), &recent.unwrap_or_else(|| since(&self.at_start)), least)?;
+            let recent = recent.unwrap_or_else(|| since(&self.at_start));
+            let fault = judge(self.at_start.get(&name), self.handled.contains(&name), &recent, least)?;
             Some(format!("the event {name:?} {fault}"))
         };
         // In Node.js, the first exception ends the process, so its share of the calls stays small.
@@ -80,7 +88,7 @@ impl Rate {
 }
 
 /// Describes the fault of an event, from its totals `before` the deploy and its `recent` ones.
-fn judge(before: Option<&Totals>, recent: &Totals, least: u64) -> Option<String> {
+fn judge(before: Option<&Totals>, had_handler: bool, recent: &Totals, least: u64) -> Option<String> {
     let risen = |rate_of: fn(&Totals) -> Rate| {
         let (rate, earlier) = (rate_of(recent), before.map_or(0.0, |before| rate_of(before).share()));
         (rate.0 >= least && rate.share() >= (2.0 * earlier).max(0.5)).then_some(rate)
@@ -88,8 +96,6 @@ fn judge(before: Option<&Totals>, recent: &Totals, least: u64) -> Option<String>
     if let Some(Rate(failed, calls)) = risen(Rate::of_exceptions) {
         return Some(format!("raises an exception in {failed} of {calls} calls"));
     }
-    // A name that is neither sent nor unhandled is listed for its handler, whose runs may not be reported yet.
-    let had_handler = before.is_some_and(|it| it.handler.count() > 0 || it.unhandled + it.sent.count == 0);
     let Rate(failed, calls) = risen(Rate::of_unhandled).filter(|_| had_handler)?;
     Some(format!("has lost its handler in {failed} of {calls} calls"))
 }
@@ -105,10 +111,12 @@ mod tests {
     }
 
     #[test]
-    fn a_handler_counts_before_its_worker_has_reported_a_run() {
+    fn only_an_event_with_a_handler_can_lose_it_even_before_any_run_is_reported() {
         let mut before = Totals::default();
         before.received.count = 4;
-        assert!(judge(Some(&before), &totals([0, 0, 9]), 3).is_some());
+        for had_handler in [true, false] {
+            assert_eq!(judge(Some(&before), had_handler, &totals([0, 0, 9]), 3).is_some(), had_handler);
+        }
     }
 
     #[test]
@@ -125,7 +133,7 @@ mod tests {
             (Some([10, 0, 50]), [0, 0, 9], None),
             (None, [0, 0, 9], None),
         ] {
-            let found = judge(before.map(totals).as_ref(), &totals(recent), 3);
+            let found = judge(before.map(totals).as_ref(), before.is_some(), &totals(recent), 3);
             assert_eq!(found.as_deref(), expected, "{before:?} {recent:?}");
         }
     }

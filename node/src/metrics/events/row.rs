@@ -50,6 +50,8 @@ pub(crate) struct Row {
     name: Box<str>,
     flows: [Flow; 2],
     handler: Times,
+    /// Whether a worker has registered a handler for this name.
+    has_handler: AtomicBool,
     unhandled: AtomicU64,
     exceptions: AtomicU64,
     is_listed: AtomicBool,
@@ -73,6 +75,14 @@ impl Row {
 
     pub(crate) fn handler(&self) -> &Times {
         &self.handler
+    }
+
+    pub(crate) fn note_handler(&self) {
+        self.has_handler.store(true, Relaxed);
+    }
+
+    pub(crate) fn has_handler(&self) -> bool {
+        self.has_handler.load(Relaxed)
     }
 
     pub(crate) fn add_unhandled(&self, count: u64) {
