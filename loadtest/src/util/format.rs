@@ -1,4 +1,17 @@
-//! Formats numbers, durations and sizes for reports.
+//! Formats numbers, durations, sizes and foreign text for reports.
+
+/// Escapes the characters that could start a line, control a terminal or reverse the reading order.
+pub(crate) fn printable(text: &str) -> String {
+    let mut shown = String::new();
+    for letter in text.chars() {
+        if letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            shown.extend(letter.escape_default());
+        } else {
+            shown.push(letter);
+        }
+    }
+    shown
+}
 
 /// Formats a number with thousands separators and no decimals.
 pub(crate) fn count(number: f64) -> String {

@@ -14,6 +14,7 @@ use crate::report::{self, second_line};
 use crate::results::step::Step;
 use crate::results::timeline::{Second, Timeline};
 use crate::settings::Settings;
+use crate::util::format::printable;
 
 /// Where progress is shown.
 pub(crate) struct View {
@@ -89,6 +90,7 @@ impl View {
     /// Shows a warning. The live view gets it in several lines, because its pane cuts long ones off.
     pub(crate) fn warn(&mut self, text: &str) {
         const COLUMNS: usize = 50;
+        let text = printable(text);
         let Some(live) = &mut self.live else { return eprintln!("warning: {text}") };
         let mut line = "warning:".to_owned();
         for word in text.split(' ') {

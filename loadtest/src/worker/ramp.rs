@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::messages::RampResult;
 use crate::client::advice;
+use crate::util::format::printable;
 
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 256;
@@ -171,8 +172,9 @@ impl Ramp {
 
 /// Counts a failure under its reason, or as `other` if there are too many reasons.
 pub(super) fn count_reason(reasons: &mut BTreeMap<String, u64>, reason: &str) {
-    let known = reasons.len() < REASONS_MAX || reasons.contains_key(reason);
-    *reasons.entry(if known { reason } else { "other" }.to_owned()).or_default() += 1;
+    let reason = printable(reason);
+    let known = reasons.len() < REASONS_MAX || reasons.contains_key(&reason);
+    *reasons.entry(if known { reason } else { "other".to_owned() }).or_default() += 1;
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 use toml::{Spanned, Table, Value};
 
 use super::template::is_secret_key;
-use crate::util::input;
+use crate::util::{format::printable, input};
 
 const REQUEST: &str = "query headers form json body status match save share to received timeout seat name";
 /// The key that names each kind of step, and the other keys that it accepts.
@@ -90,7 +90,8 @@ impl Written {
     pub(super) fn label(&self, key: &str) -> Result<String, String> {
         let subject = self.value(key).and_then(|value| value.get(0).unwrap_or(value).as_str());
         let subject = subject.and_then(|text| text.split('?').next()).unwrap_or_default();
-        Ok(self.read("name")?.unwrap_or_else(|| format!("{key} {subject}")))
+        let name: Option<String> = self.read("name")?;
+        Ok(printable(&name.unwrap_or_else(|| format!("{key} {subject}"))))
     }
 
     /// Those of the `outer` seats that take this step.

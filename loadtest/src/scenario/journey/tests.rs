@@ -45,6 +45,12 @@ fn the_activity_begins_with_the_first_probe_or_repeat() {
 }
 
 #[test]
+fn the_name_of_a_step_stays_on_one_line() {
+    let journey = after_connect(r#"{ emit = "a\nb\u009b\u202eé" }"#).unwrap();
+    assert_eq!(journey.steps[1].label, r"emit a\nb\u{9b}\u{202e}é");
+}
+
+#[test]
 fn only_a_lone_variable_keeps_its_type() {
     let written =
         vec!["{seat}", "s{seat}", "{seat:text}", "{User ID}", "{user_id:number}", "{{seat}}", "{\"a\":{seat}}"];

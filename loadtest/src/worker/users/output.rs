@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Effect, Status, Users, redact};
 use crate::scenario::journey::Action;
-use crate::util::format::milliseconds;
+use crate::util::format::{milliseconds, printable};
 use crate::worker::ramp::count_reason;
 
 impl Users {
@@ -43,8 +43,8 @@ impl Users {
 
     /// Records that the current step has failed, which ends the user's arrival or activity.
     pub(super) fn fail(&mut self, index: usize, reason: &str, now_ns: u64) {
-        let position = self.users[index].position;
-        count_reason(&mut self.result.steps.entry(position).or_default().failures, reason);
+        let (position, reason) = (self.users[index].position, printable(reason));
+        count_reason(&mut self.result.steps.entry(position).or_default().failures, &reason);
         let step = &self.journey.steps[position];
         let place = format!("line {}, {}", step.line, step.label);
         if self.source.is_try {
@@ -85,6 +85,7 @@ impl Users {
     }
 
     fn trace(&mut self, index: usize, text: &str) {
+        let text = printable(text);
         self.effects.push_back((index, Effect::Trace(format!("user {:<3}{text}", self.users[index].number))));
     }
 }
