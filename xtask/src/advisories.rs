@@ -1,4 +1,4 @@
-//! `cargo xtask advisories`: checks the locked Rust, npm and Python dependencies for security advisories, with
+//! `cargo xtask advisories`: checks the Rust, npm and Python dependencies of a release for security advisories, with
 //! cargo-deny, `npm audit` and pip-audit.
 //!
 //! Invariants: a file passes only if its tool printed a complete report without findings, so a missing database is a
@@ -11,9 +11,10 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
-const NPM: [&str; 5] = ["client", "worker/js", "tests", "xtask/lint", "xtask/site"];
+/// The packages of a release, and the manual's site. `tests` is left out, because it locks old clients on purpose.
+const NPM: [&str; 3] = ["client", "worker/js", "xtask/site"];
 /// The pins of the worker package's tests include everything that it needs at run time.
-const PYTHON: [&str; 2] = ["worker/python/requirements-dev.txt", "tests/requirements.txt"];
+const PYTHON: [&str; 1] = ["worker/python/requirements-dev.txt"];
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -42,7 +43,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut results = vec![("Cargo.lock".to_owned(), audit(&mut cargo, cargo_findings)?)];
     for folder in NPM {
         let mut command = limited(Path::new("npm"));
-        command.args(["audit", "--package-lock-only", "--json", "--fetch-retries=0"]);
+        command.args(["audit", "--package-lock-only", "--omit=dev", "--json", "--fetch-retries=0"]);
         let findings = audit(command.current_dir(run::root().join(folder)), npm_findings)?;
         results.push((format!("{folder}/package-lock.json"), findings));
     }
