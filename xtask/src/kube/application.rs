@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 const PLAIN: &str = "the guide's application";
 const COMPLETE: &str = "an application with all options";
 const SLOW_BALANCER: &str = "an application behind a slow balancer";
+const EMPTY_LISTS: &str = "an application with empty lists";
+const EMPTY: &str = "--set application.entrypoint={},application.flags={},application.replay={},application.retain={} \
+    --set config.replay.rooms={}";
 const OPTIONS: &str = "--set autoscaling.enabled=true,networkPolicy.enabled=true,tls.secretName=tls \
     --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat \
     --set application.entrypoint={entry.sh},serviceAccountName=chat,automountServiceAccountToken=true \
@@ -21,13 +24,14 @@ pub(super) fn render(renderer: &Renderer) -> Result<Installations> {
     Ok(Installations::from([
         (PLAIN.to_owned(), release("")?),
         (COMPLETE.to_owned(), release(OPTIONS)?),
+        (EMPTY_LISTS.to_owned(), release(EMPTY)?),
         (SLOW_BALANCER.to_owned(), release("--set preStopSeconds=70")?),
         ("the guide's Deployment".to_owned(), render::objects(&[renderer.guide_file("deployment.yaml")])?),
     ]))
 }
 
 pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report) -> Result<()> {
-    for name in [PLAIN, COMPLETE, SLOW_BALANCER] {
+    for name in [PLAIN, COMPLETE, SLOW_BALANCER, EMPTY_LISTS] {
         report.add(name, relations::RULES.len(), relations::check(&all[name]));
         files.check(&all[name]).with_context(|| format!("a pod of {name} would not start"))?;
     }
@@ -36,6 +40,11 @@ pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report
     let own_pods = spec("NetworkPolicy", "podSelector");
     for (subject, found, expected) in [
         ("command", pod(PLAIN, "containers/0/args"), json!(["node", "server.js"])),
+        (
+            "command with empty lists",
+            pod(EMPTY_LISTS, "containers/0/command"),
+            json!(["/opt/starling/bin/starling", "start", "--config", "/etc/starling/starling.toml", "--"]),
+        ),
         ("entry script", pod(COMPLETE, "containers/0/command/0"), json!("entry.sh")),
         ("service account", pod(COMPLETE, "serviceAccountName"), json!("chat")),
         ("API token", pod(COMPLETE, "automountServiceAccountToken"), json!(true)),

@@ -14,7 +14,7 @@ const KEYS: &str = "k8s/chart/files/config-keys.txt";
 const REFERENCE: &str = "docs/reference/configuration-keys.md";
 
 /// Mistakes in the values, each with a text that the error must contain.
-const REFUSED: [(&str, &str); 25] = [
+const REFUSED: [(&str, &str); 26] = [
     ("replicaCount=3", "replicaCount"),
     ("replicas=three", "replicas"),
     ("image.tags=1", "tags"),
@@ -29,6 +29,7 @@ const REFUSED: [(&str, &str); 25] = [
     ("application.image=app:1,application.command={app}", "needs application.port"),
     ("application.image=app:1,application.command={app},application.port=17948", "which the node uses"),
     ("application.image=a,application.command={a},application.port=80,workers.enabled=true,workers.image=a", "either"),
+    ("application.image=a,application.command={},application.port=80", "needs application.command"),
     ("config.limits.conections=5", "config.limits.conections is not a configuration key"),
     ("config.namespace[0].name=/,config.namespace[0].allow_joins=member", "config.namespace.allow_joins is not"),
     ("config.auth.jwt=true", "config.auth.jwt is a table"),
