@@ -1,8 +1,10 @@
 // The servers of one side of a comparison. Each instance has a test machine of its own, and all processes share core 0.
+// A node still gets the shards that it would choose without that pinning: one for each core, or as many as SHARDS sets.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdtempSync } from "node:fs";
+import { cpus } from "node:os";
 import { Machine, signalAll } from "../../tests/support/machines.mjs";
 import { newSecret, OPEN_ADMIN_PORT, Service, WAIT_MS } from "../../tests/support/service/service.mjs";
 import { cpuMs, descendants, residentBytes } from "../../tests/support/usage.mjs";
@@ -85,7 +87,8 @@ export class Deployment {
     this.#balancing = balancing;
     this.#mode = release.mode;
     this.#port = port;
-    this.#service = new Service({ ...release, starling }, { prefix: ["taskset", "-c", "0"] });
+    const env = { STARLING_SERVER__SHARDS: process.env.SHARDS ?? String(cpus().length), ...release.env };
+    this.#service = new Service({ ...release, env, starling }, { prefix: ["taskset", "-c", "0"] });
   }
 
   get service() {

@@ -11,8 +11,9 @@ import { APPLICATIONS, pathOf } from "./catalog.mjs";
 import { compareConnects } from "./connects.mjs";
 import { withDeployments } from "./deployment.mjs";
 import { compareCosts, compareUsers, warmUp } from "./journeys.mjs";
+import { compareRooms } from "./rooms.mjs";
 
-const PARTS = ["costs", "users", "connects"];
+const PARTS = ["costs", "users", "connects", "rooms"];
 const DEFAULTS = { applications: Object.keys(APPLICATIONS).join(), measure: PARTS.join(), sides: "stock,again,start,mesh", users: "", rounds: "5", scale: "1", before: "", "before-tree": "" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
 const [names, parts, kinds] = [values.applications, values.measure, values.sides].map((list) => list.split(","));
@@ -24,7 +25,7 @@ assert.ok(!values.sides.includes("before") || (values.before && values["before-t
 
 await isolate();
 const earlier = values.before ? installed({ program: values.before, tree: values["before-tree"] }) : undefined;
-for (const name of parts.some((part) => part !== "connects") ? names : []) {
+for (const name of parts.some((part) => ["costs", "users"].includes(part)) ? names : []) {
   const application = APPLICATIONS[name];
   await withDeployments(kinds, async (sides) => {
     for (const side of sides) await side.startService(application);
@@ -37,6 +38,12 @@ if (parts.includes("connects")) {
   await withDeployments(kinds, async (sides) => {
     for (const side of sides) await side.startInstances([process.execPath, pathOf("bench/applications/connects_application.mjs")]);
     await compareConnects(sides, size);
+  }, earlier);
+}
+if (parts.includes("rooms")) {
+  await withDeployments(kinds, async (sides) => {
+    for (const side of sides) await side.startChat();
+    await compareRooms(sides, size);
   }, earlier);
 }
 process.exit();

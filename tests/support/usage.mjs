@@ -28,6 +28,11 @@ export function cpuMs(pid) {
   return Object.values(threadTimes.get(pid)).reduce((sum, ns) => sum + ns, 0) / 1e6;
 }
 
+/** How often the running threads of a process have gone to sleep, or only those with a matching name. @type {(pid: number, name?: RegExp) => number} */
+export const wakeUps = (pid, name = /^/) => ofThreads(pid, "status")
+  .map(([, text]) => text.match(/^Name:\s+([^\n]*).*^voluntary_ctxt_switches:\s+(\d+)/ms))
+  .reduce((sum, [, thread, count]) => sum + (name.test(thread) ? Number(count) : 0), 0);
+
 /** The children of a process, each followed by its own. @type {(pid: number) => number[]} */
 export function descendants(pid) {
   const lists = ofThreads(pid, "children").map(([, text]) => text);

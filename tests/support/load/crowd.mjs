@@ -68,6 +68,21 @@ export class Crowd {
     await Promise.all([delivered, ...senders.map(([{ socket }, room]) => socket.emitWithAck("request", room, text, 0))]).finally(() => clearTimeout(timer));
   }
 
+  /**
+   * As `broadcast`, but the senders take turns at a fixed rate, and do not wait for each other.
+   * @param {[Member, string][]} senders with their rooms @param {string} text @param {number} deliveries @param {number} perSecond
+   */
+  async broadcastAtRate(senders, text, deliveries, perSecond) {
+    this.#onEvent = () => deliveries--;
+    const start = performance.now();
+    for (const [turn, [{ socket }, room]] of senders.entries()) {
+      const wait = start + (1000 * turn) / perSecond - performance.now();
+      if (wait > 0) await pause(wait);
+      socket.emit("request", room, text, 0, () => {});
+    }
+    await until(() => deliveries === 0, WAIT_MS, () => `${deliveries} deliveries`);
+  }
+
   /** Stops an instance, and counts its own users and all that are disconnected. @param {import("../service/service.mjs").Service} service */
   async removeInstance(service) {
     const instance = service.instances.at(-1);

@@ -115,7 +115,7 @@ pub(crate) struct Costs {
     #[arg(long, default_value = "nest,flask,express,feathers,boardgame")]
     applications: String,
     /// The tables to measure.
-    #[arg(long, default_value = "costs,users,connects")]
+    #[arg(long, default_value = "costs,users,connects,rooms")]
     measure: String,
     /// The deployments, of which the first is the reference. `sticky` is `mesh` with sticky sessions, and `cluster` is
     /// `start` as a cluster, without them. `connects` also takes `streams` and `recover`.
