@@ -113,6 +113,8 @@ pub struct Server {
     pub proxy_protocol: bool,
     /// Number of shard threads, 1–64.
     pub shards: usize,
+    /// Whether `starling start` with one process fills the shards one after another.
+    pub(crate) pack_shards: bool,
     /// TLS on the client port.
     pub tls: TlsFiles,
     /// Further certificates of the client port.

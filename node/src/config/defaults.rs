@@ -38,6 +38,7 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
             trusted_proxies: Networks::default(),
             proxy_protocol: false,
             shards: host.cores.clamp(1, 64),
+            pack_shards: true,
             tls: TlsFiles::default(),
             certificates: Vec::new(),
             admin_tls: TlsFiles::default(),

@@ -168,8 +168,7 @@ impl NodeConfig {
 
     /// Whether the first shard has the application's link, and the shards get their clients one after another.
     pub(crate) fn packs_shards(&self) -> bool {
-        let has_one_process = self.launch.as_ref().is_some_and(|launch| launch.processes == 1);
-        has_one_process && self.cluster.seeds.is_empty() && !self.is_set_by_operator("server.shards")
+        self.server.pack_shards && self.launch.as_ref().is_some_and(|launch| launch.processes == 1)
     }
 
     /// Whether a caller may be the proxy that stood before the application already. The node does not trust its

@@ -209,7 +209,9 @@ export class Deployment {
   /** @param {number} slot @param {object} startup @param {Release} [changes] */
   #spawn(slot, startup, changes) {
     const EMITTER = join(programOf({ ...this.#service.release, ...changes }), "../../lib/starling/node_modules/starling-worker/dist/emitter.js");
-    return this.#service.spawn({ ...changes, env: { SLOT: String(slot), STARTUP: JSON.stringify(startup), EMITTER } });
+    // The other instances spread their few users over all shards, as they would thousands.
+    const STARLING_SERVER__PACK_SHARDS = String(slot === 1);
+    return this.#service.spawn({ ...changes, env: { SLOT: String(slot), STARTUP: JSON.stringify(startup), EMITTER, STARLING_SERVER__PACK_SHARDS } });
   }
 
   /** @param {import("../../support/service/instance.mjs").Instance} instance */

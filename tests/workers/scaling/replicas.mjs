@@ -17,7 +17,7 @@ export const WORK_MS = 32;
  */
 export async function startReplicas(language, count, { test, balancing, ...release } = {}) {
   const cwd = fileURLToPath(new URL(".", import.meta.url));
-  const env = { ...OPEN_ADMIN_PORT, STARLING_SERVER__SHARDS: "2", ...release.env };
+  const env = { ...OPEN_ADMIN_PORT, STARLING_SERVER__SHARDS: "2", STARLING_SERVER__PACK_SHARDS: "false", ...release.env };
   const service = new Service({ command: script(language, "server"), cwd, ...release, env }, { test });
   if (release.mode === "stock" || release.mode === "cluster") await service.startRedis();
   await service.addMany(count);
