@@ -7,7 +7,7 @@ use std::{
     future::Future,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -138,10 +138,10 @@ impl Mesh {
         self.shared.seeking.store(seeking, Relaxed);
     }
 
-    /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a
-    /// large frame is incomplete, which shows that the node is alive although the frames behind that one are delayed.
-    pub fn received_bytes(&self, from: NodeId, lane: u8) -> u64 {
-        self.shared.links.load().get(&from).and_then(|link| link.lane(lane)).map_or(0, |lane| lane.received.read().1)
+    /// When a lane last received bytes from a node; `None` without a link. The parts of a large frame count too, so a
+    /// node is seen to be alive while its later frames wait behind that one.
+    pub fn last_received(&self, from: NodeId) -> Option<Instant> {
+        self.shared.links.load().get(&from)?.lanes().iter().filter_map(|lane| *lane.received_at.lock()).max()
     }
 
     /// Sends a request to a node and waits for the reply. Dropping the future cancels the request, which the peer may

@@ -20,6 +20,7 @@ use std::{
     collections::VecDeque,
     future::Future,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Instant,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -63,6 +64,8 @@ pub(crate) struct Lane {
     wake: Notify,
     pub(crate) sent: Traffic,
     pub(crate) received: Traffic,
+    /// When bytes were last read.
+    pub(crate) received_at: Mutex<Option<Instant>>,
     refused: AtomicU64,
 }
 
@@ -280,6 +283,7 @@ pub(crate) async fn read<F: Future<Output = ()>>(
         skipped(decoder.take_skipped());
         ready().await;
         fill(&mut stream, &mut decoder).await?;
+        *lane.received_at.lock() = Some(crate::clock::now());
     }
 }
 

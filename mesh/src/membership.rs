@@ -9,11 +9,12 @@
 //! - So is a member that has just been reported as down. A node that was cut off reports that of all others when it
 //!   returns, and they must refute it before the next view.
 //! - Failure detection pauses while local timers are late, so a stalled process does not declare its peers dead.
+//! - The gossip timer runs only while there are updates to spread.
 //! - The view is regularly compared with foca's member list instead of relying only on notifications.
 //! - A process stops if it learns of an edition of itself that it never announced.
 //!
-//! Invariants: there is one entry per ordinal, and the highest generation wins. Every timer that foca sets fires,
-//! possibly late. Equal seeds and inputs give equal outputs.
+//! Invariants: there is one entry per ordinal, and the highest generation wins. Every other timer that foca sets
+//! fires, possibly late. Equal seeds and inputs give equal outputs.
 
 pub(crate) mod codec;
 mod forgetting;
@@ -88,6 +89,8 @@ pub(crate) struct Membership {
     timings: Timings,
     effects: Effects,
     timers: Timers,
+    /// The gossip timer and its due time, while there is nothing to gossip.
+    idle_gossip: Option<(Instant, Timer<Identity>)>,
     roster: Roster,
     /// The edition of this node's identity, and a SWIM incarnation number high enough to refute every suspicion of it
     /// seen in a roster. foca does not expose its own incarnation number.
@@ -110,6 +113,7 @@ impl Membership {
         let mut membership = Membership {
             roster: Roster::new(foca.identity(), zone, timings.settle),
             timers: Timers::new(timings.lag_limit, timings.lag_pause),
+            idle_gossip: None,
             timings: timings.clone(),
             foca,
             effects: Effects::default(),
@@ -327,7 +331,14 @@ impl Membership {
                 // reliable.
                 self.outputs.push_back(Output::PushPull { with: member_id.node });
             }
-            self.timers.push(now + after, timer);
+            if matches!(timer, Timer::PeriodicGossip(_)) {
+                self.idle_gossip = Some((now + after, timer));
+            } else {
+                self.timers.push(now + after, timer);
+            }
+        }
+        if let Some((due, timer)) = self.idle_gossip.take_if(|_| self.foca.updates_backlog() > 0) {
+            self.timers.push(due.max(now), timer);
         }
         self.outputs.extend(self.effects.down.drain(..).map(|with| Output::PushPull { with }));
         if std::mem::take(&mut self.effects.changed) {

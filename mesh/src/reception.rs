@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - The socket is registered with the runtime of at most one thread, the *holder*, so a packet wakes one thread.
-//! - The mesh thread takes the socket back after a [`PERIOD`] in which few packets were received. A holder that is
+//! - The mesh thread takes the socket back after a [`PERIOD`] in which no packet was received. A holder that is
 //!   busy, blocked or gone therefore delays a packet by at most two periods.
 
 use std::{
@@ -34,9 +34,11 @@ use tokio_util::sync::CancellationToken;
 use crate::{clock, inline};
 
 /// How often the mesh thread checks a socket that it has lent.
-const PERIOD: Duration = Duration::from_millis(10);
-/// The reads per period from which the socket is lent. Below that, the checks would cost more than they save.
-const BUSY_READS: usize = 4;
+const PERIOD: Duration = Duration::from_millis(100);
+/// The socket is lent after this many reads within [`BUSY_WINDOW`]. With fewer, the checks would cost more wake-ups than
+/// lending saves. The heartbeats of a few peers stay below it.
+const BUSY_READS: usize = 20;
+const BUSY_WINDOW: Duration = Duration::from_millis(400);
 /// The holder ids that belong to no [`Receiver`].
 const NOBODY: usize = 0;
 const MESH_THREAD: usize = 1;
@@ -56,7 +58,7 @@ pub(crate) struct Reception {
     is_readable: AtomicBool,
     /// Wakes QUIC's endpoint task, which reads the socket.
     endpoint: Mutex<Waker>,
-    /// The successful reads since the period began.
+    /// The successful reads since the period or the window began.
     reads: AtomicUsize,
 }
 
@@ -123,7 +125,7 @@ impl Reception {
                     () = sleep(PERIOD) => {}
                     () = self.listen() => {}
                 }
-                if self.reads.swap(0, Relaxed) < BUSY_READS {
+                if self.reads.swap(0, Relaxed) == 0 {
                     break;
                 }
             }
@@ -135,13 +137,13 @@ impl Reception {
 
     /// Receives on the mesh thread until packets are frequent, or the socket is not registered here.
     async fn listen_until_busy(&self) {
-        let mut period_end = clock::now();
+        let mut window_end = clock::now();
         while self.holder.load(Relaxed) == MESH_THREAD {
             self.packets(MESH_THREAD).await;
             self.receive();
             let now = clock::now();
-            if now >= period_end {
-                period_end = now + PERIOD;
+            if now >= window_end {
+                window_end = now + BUSY_WINDOW;
                 self.reads.store(0, Relaxed);
             } else if self.reads.load(Relaxed) >= BUSY_READS {
                 return self.reads.store(0, Relaxed);

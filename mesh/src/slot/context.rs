@@ -44,7 +44,7 @@ pub(crate) use scans::ScanPurpose;
 use scans::Scans;
 use stats::Stats;
 use stores::Stores;
-use timers::Timers;
+use timers::{IdlePace, Timers};
 pub(crate) use timers::{RETRY, Sweep, ticks_in};
 
 /// The services that all protocol components of one shard share, such as timers, failure detection and the output
@@ -138,6 +138,10 @@ impl Context {
     /// Begins a tick if one is due, and returns whether it did. Also sends the heartbeats and [`Notice`] messages that
     /// are due.
     pub(super) fn begin_tick(&mut self, now: Instant) -> bool {
+        // If a peer is silent, this node may have been paused instead of asleep.
+        if self.timers.skipped_tick().is_some() && self.liveness.is_calm(now) {
+            self.timers.forget_sleep(now);
+        }
         let Some(tick) = self.timers.begin_tick(now) else { return false };
         if tick.is_late {
             self.liveness.reset_timeouts(now);
@@ -151,6 +155,20 @@ impl Context {
         self.liveness.update_settled(now);
         self.send_notices();
         true
+    }
+
+    /// Decides at the end of a tick when the next one is due if no slot has work. That is before any peer can time out.
+    ///
+    /// The first shard never sleeps. Nor does the second once it has slots, so that one stalled shard does not silence
+    /// the node.
+    pub(super) fn choose_idle_pace(&mut self, has_slots: bool, has_work: bool, now: Instant) {
+        let stays_awake = has_work || self.config.shard <= u8::from(has_slots);
+        let pace = match self.timers.next_heartbeat(now).filter(|at| self.liveness.is_calm(*at)) {
+            None => IdlePace::Usual,
+            Some(at) if stays_awake => IdlePace::Heartbeat(at),
+            Some(_) => IdlePace::Asleep,
+        };
+        self.timers.set_idle_pace(pace);
     }
 
     /// Sends the periodic [`Notice`] messages that are due: the state of the store, and backfill progress for draining

@@ -102,9 +102,9 @@ impl Slots {
     }
 
     /// Counts any bytes from a peer as a heartbeat, because its real heartbeats may be queued behind a large frame.
-    /// `received` returns the peer's total so far. Call this before [`Slots::handle_timeout`].
-    pub fn update_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
-        self.cx.liveness.note_traffic(received, now);
+    /// `last_received` returns when the last ones arrived. Call this before [`Slots::handle_timeout`].
+    pub fn update_traffic(&mut self, last_received: impl Fn(NodeId) -> Option<Instant>) {
+        self.cx.liveness.note_traffic(last_received);
     }
 
     /// Handles one application frame from a peer's lane. On an error, the bytes are dropped and no slot changes.

@@ -30,6 +30,12 @@ pub(super) struct Sorting {
     waiting: BTreeSet<u16>,
 }
 
+impl Sorting {
+    pub(super) fn needs_ticks(&self) -> bool {
+        !self.running.is_empty() || !self.waiting.is_empty()
+    }
+}
+
 impl Slots {
     /// Continues the running sorts, and starts those that are due among the slots `numbers`.
     pub(super) fn tick_sorting(&mut self, numbers: &[u16]) {

@@ -150,6 +150,11 @@ impl Terms {
         &mut self.active
     }
 
+    /// Whether a slot is not at rest, or the owners of the presence lists have to be checked.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.owners_changed || self.owners_unsettled || !self.active.are_all_at_rest()
+    }
+
     pub(crate) fn note_owners_unsettled(&mut self) {
         self.owners_unsettled = true;
     }

@@ -2,7 +2,9 @@
 //! expired data.
 //!
 //! Invariants:
-//! - All timers share one deadline (`poll_timeout`), and none is ever cancelled.
+//! - All timers share one deadline (`poll_timeout`).
+//! - While no slot has work and all peers are responsive, a shard ticks only for its heartbeats. Two shards are enough
+//!   for those, so the others *sleep*: they tick only with their sweep, and before an input.
 //! - Ticks and retries visit only the slots with pending work. The sweep visits one sixteenth of the slots per second.
 
 use std::time::Instant;
@@ -24,8 +26,30 @@ const PRESENCE_TICKS: u32 = 5;
 impl Slots {
     /// When `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let deadlines = [self.cx.timers.poll_timeout(), self.presence.poll_timeout(), self.cx.pace.poll_timeout()];
-        deadlines.into_iter().flatten().min()
+        let timers = self.cx.timers.poll_timeout(|| self.needs_ticks());
+        [timers, self.presence.poll_timeout(), self.cx.pace.poll_timeout()].into_iter().flatten().min()
+    }
+
+    /// From this time on, `handle_timeout` must be called before the next input. `None` unless the shard sleeps.
+    pub fn skipped_tick(&self) -> Option<Instant> {
+        self.cx.timers.skipped_tick()
+    }
+
+    /// Whether the sleeping shards must get an input after each `handle_timeout` of this one, as a peer may be failing.
+    pub fn wakes_other_shards(&self) -> bool {
+        self.cx.config.shard <= 1 && self.cx.timers.is_alert()
+    }
+
+    /// Whether a tick would do more than send heartbeats, although the peers are responsive.
+    fn needs_ticks(&self) -> bool {
+        self.terms.needs_ticks()
+            || self.reads.needs_ticks()
+            || self.backfill.needs_ticks()
+            || self.sorting.needs_ticks()
+            || self.cx.stores.needs_ticks()
+            || self.cx.outputs.has_gaps()
+            || !self.cx.announcements.is_empty()
+            || !self.cold_start.dormant().is_empty()
     }
 
     /// Runs the timers that are due.
@@ -91,6 +115,8 @@ impl Slots {
         if may_differ && self.presence.has_stale_owner(|slot| self.owner_of(slot)) {
             self.reassign_presence(now, now_ms);
         }
+        let has_work = self.needs_ticks();
+        self.cx.choose_idle_pace(!self.terms.is_empty(), has_work, now);
     }
 
     /// Runs the check that belongs to this node's role in the slot, and acts on its result.

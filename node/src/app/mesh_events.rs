@@ -127,7 +127,7 @@ impl Peers {
     }
 
     fn frame(&self, from: mesh::NodeId, frame: Bytes) {
-        // A heartbeat need not wake the shards. At each tick they compare the bytes that the lanes have received.
+        // A heartbeat need not wake the shards. At each tick they read when the lanes last received bytes.
         if is_heartbeat(&frame) {
             return;
         }

@@ -26,7 +26,9 @@ use crate::{
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "worker-machine";
-const INTERVAL: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The interval while a peer has stopped running, or has not replied to a new request.
+const QUICK_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A worker that falls silent later than this after a node went down has outlived that node.
 const SAME_FAULT: Duration = Duration::from_secs(5);
@@ -76,7 +78,7 @@ pub(crate) async fn watch(node: &NodeState) {
     let (mut machines, mut current) = (BTreeMap::<Peer, Machine>::new(), BTreeSet::<Peer>::new());
     let mut links = node.workers.subscribe();
     loop {
-        next_tick(INTERVAL).await;
+        next_tick(if machines.len() == current.len() { INTERVAL } else { QUICK_INTERVAL }).await;
         let (running, now) = (directory::peers(node), clock::now());
         // A new link may be that of any peer's new process.
         if links.borrow_and_update().has_changed() {

@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// How often the list of nodes is compared with the one that the worker has.
-const CLUSTER_INTERVAL: Duration = Duration::from_millis(200);
+const CLUSTER_INTERVAL: Duration = Duration::from_millis(250);
 /// No worker keeps more operations than this for a new link.
 const WORKER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 

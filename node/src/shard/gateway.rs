@@ -176,6 +176,7 @@ impl Gateway {
     pub(crate) fn begin_input(&mut self, received: usize) {
         self.clients.refresh_probes(&self.env, &self.rooms);
         self.quota.note_input(clock::now);
+        self.slots.wake();
         self.slots.check_store(received);
     }
 
@@ -254,7 +255,7 @@ impl Gateway {
     }
 
     fn handle_timeouts(&mut self, now: Instant) {
-        self.slots.handle_timeout(now);
+        self.slots.handle_timeout(&mut self.outgoing, now);
         self.rooms.release_notices(now);
         self.session_moves.handle_timeout(&self.env.context.move_policy, now);
         self.tally.by_name.handle_timeout(now);

@@ -53,6 +53,8 @@ pub(crate) enum Message {
     Store(StoreMessage),
     Admin(AdminMessage),
     Worker(WorkerMessage),
+    /// Like any input, it makes a shard whose slots sleep check its peers.
+    Wake,
 }
 
 /// A message from the task that serves an HTTP request for one of this shard's sessions. The task may run on any shard.
@@ -229,7 +231,8 @@ impl Weigh for Message {
                 StoreMessage::Read { found: Some(Found { frames, .. }), .. }
                 | StoreMessage::Scanned { scanned: Some(Scanned { frames, .. }), .. },
             ) => payload_bytes(frames),
-            Message::Http(_)
+            Message::Wake
+            | Message::Http(_)
             | Message::SlotRequest(_)
             | Message::Peer(_)
             | Message::Store(_)

@@ -25,7 +25,7 @@ pub(crate) const DESCRIPTION: &str = "this node's round trips to all others take
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
 /// How many times as long as a peer's fastest link the round trip to that peer must take.
 const SLOW_FACTOR: u32 = 5;
-const INTERVAL: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DISTANT_AFTER: Duration = Duration::from_secs(2);
 /// Much longer, because each change moves history.

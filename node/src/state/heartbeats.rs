@@ -1,6 +1,7 @@
 //! Lets one shard send the heartbeats of all, so that the packets of an idle node do not grow with its cores.
 //!
-//! Invariant: a shard omits its heartbeats only just after another has sent them, so no shard's stall silences the node.
+//! Invariant: a shard omits its heartbeats only just after another has sent them. The stall of one shard therefore
+//! does not silence the node while another is awake.
 
 use std::{
     sync::LazyLock,
@@ -12,7 +13,7 @@ use mesh::wire::message::Control;
 use parking_lot::Mutex;
 
 /// Half of the interval between a shard's heartbeats.
-const SHARED_FOR: Duration = Duration::from_millis(150);
+const SHARED_FOR: Duration = Duration::from_millis(125);
 
 /// Whether a lane's frame is a heartbeat.
 pub(crate) fn is_heartbeat(frame: &[u8]) -> bool {

@@ -5,7 +5,7 @@ use std::{
     future::{Ready, ready},
     ops::Deref,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use arc_swap::ArcSwap;
@@ -34,7 +34,7 @@ struct Shared {
     /// The packets that each open link has received.
     links: Mutex<BTreeMap<NodeId, u64>>,
     /// The bytes that each lane of each peer has brought.
-    received: Mutex<BTreeMap<(NodeId, u8), u64>>,
+    received: Mutex<BTreeMap<NodeId, Instant>>,
     /// The peers whose lanes refuse frames.
     full: Mutex<BTreeSet<NodeId>>,
     sent: Mutex<Vec<(NodeId, Sent)>>,
@@ -63,8 +63,8 @@ impl Mesh {
         self.0.links.lock().unwrap().entry(from).and_modify(|packets| *packets += 1);
     }
 
-    pub(crate) fn count_frame(&self, from: NodeId, lane: u8, frame: &[u8]) {
-        *self.0.received.lock().unwrap().entry((from, lane)).or_default() += frame.len() as u64;
+    pub(crate) fn note_frame(&self, from: NodeId) {
+        self.0.received.lock().unwrap().insert(from, crate::runtime::clock::now());
     }
 
     pub(crate) fn set_full(&self, nodes: BTreeSet<NodeId>) {
@@ -104,8 +104,8 @@ impl Mesh {
         0
     }
 
-    pub(crate) fn received_bytes(&self, from: NodeId, lane: u8) -> u64 {
-        self.0.received.lock().unwrap().get(&(from, lane)).copied().unwrap_or(0)
+    pub(crate) fn last_received(&self, from: NodeId) -> Option<Instant> {
+        self.0.received.lock().unwrap().get(&from).copied()
     }
 
     pub(crate) fn received_packets(&self, from: NodeId) -> Option<u64> {

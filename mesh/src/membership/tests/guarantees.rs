@@ -272,3 +272,12 @@ fn zones_reach_nodes_without_a_link_and_apply_only_while_every_member_has_one() 
         assert_eq!(table.share_zone(NodeId(0), NodeId(1)), !zone.is_empty());
     }
 }
+
+#[test]
+fn a_node_without_news_has_no_gossip_timer() {
+    let mut world = formed(3, 0, 1);
+    world.pass(seconds(10));
+    assert!(world.nodes.values().all(|node| node.membership.idle_gossip.is_some()));
+    world.update(0, Membership::handle_drain);
+    assert!(world.nodes[&0].membership.idle_gossip.is_none());
+}

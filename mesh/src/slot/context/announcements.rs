@@ -21,6 +21,10 @@ impl Announcements {
         self.0.remove(&to).unwrap_or_default()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Call this when a link has ended. The next one begins with all terms.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.0.remove(&peer);

@@ -11,7 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::former_members::FormerMembers;
+use super::{
+    former_members::FormerMembers,
+    timers::{LONG_PAUSE, RETRY},
+};
 use crate::{LANES, MemberState, NodeId, Table, View, wire::term::Incarnation};
 
 /// A peer counts as reachable, and may join a replica set, for this long after its last message.
@@ -37,10 +40,10 @@ pub(crate) struct Liveness {
     former_members: FormerMembers,
     /// When data last arrived from each peer.
     last_seen: BTreeMap<NodeId, Instant>,
+    /// When data last ended a silence of a linked peer that was as long as a [`LONG_PAUSE`].
+    long_silence_ended: BTreeMap<NodeId, Instant>,
     /// When this node last resumed from a pause.
     resumed_at: Option<Instant>,
-    /// The total bytes received from each peer, as of the last check.
-    received: BTreeMap<NodeId, u64>,
     /// Per peer: the (shard, lane) pairs for which it has sent all its terms, and its shard count.
     terms_received: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
     /// Whether every node that could know a slot's term has sent its terms, or the wait for them has timed out.
@@ -63,8 +66,8 @@ impl Liveness {
             leaving: BTreeMap::new(),
             former_members: FormerMembers::default(),
             last_seen: BTreeMap::new(),
+            long_silence_ended: BTreeMap::new(),
             resumed_at: None,
-            received: BTreeMap::new(),
             terms_received: BTreeMap::new(),
             settled: false,
             unsettled_since: None,
@@ -83,7 +86,6 @@ impl Liveness {
         self.former_members.note_view(view.members.iter().chain(&view.outside).map(|member| member.node), now);
         let is_known = |node: &NodeId| self.links.contains_key(node) || !self.former_members.contains(*node, now);
         self.last_seen.retain(|node, _| is_known(node));
-        self.received.retain(|node, _| is_known(node));
         self.update_settled(now);
     }
 
@@ -95,28 +97,34 @@ impl Liveness {
     /// Records a link to this generation of `node`. A new link counts as a heartbeat.
     pub(crate) fn link_up(&mut self, node: NodeId, generation: u64, now: Instant) {
         self.links.insert(node, generation);
-        self.note_seen(node, now);
+        self.last_seen.insert(node, now);
     }
 
     /// Removes the link. The peer has to send its terms again on the next one.
     pub(crate) fn link_down(&mut self, node: NodeId) {
         self.links.remove(&node);
         self.terms_received.remove(&node);
+        self.long_silence_ended.remove(&node);
     }
 
-    /// Records that a message arrived from `node`.
-    pub(crate) fn note_seen(&mut self, node: NodeId, now: Instant) {
-        self.last_seen.insert(node, now);
-    }
-
-    /// Counts any bytes from a linked peer as a heartbeat. `received` returns the total so far.
-    pub(crate) fn note_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
-        for node in self.links.keys() {
-            let bytes = received(*node);
-            if self.received.insert(*node, bytes).is_some_and(|before| before < bytes) {
-                self.last_seen.insert(*node, now);
-            }
+    /// Records that a message arrived from `node` at that time.
+    pub(crate) fn note_seen(&mut self, node: NodeId, at: Instant) {
+        let seen = self.last_seen.entry(node).or_insert(at);
+        if *seen + LONG_PAUSE < at && self.links.contains_key(&node) {
+            self.long_silence_ended.insert(node, at);
         }
+        *seen = at.max(*seen);
+    }
+
+    /// Counts any bytes from a linked peer as a heartbeat. `last_received` returns when the last ones arrived.
+    pub(crate) fn note_traffic(&mut self, last_received: impl Fn(NodeId) -> Option<Instant>) {
+        let arrivals = Vec::from_iter(self.linked().filter_map(|node| Some((node, last_received(node)?))));
+        arrivals.into_iter().for_each(|(node, at)| self.note_seen(node, at));
+    }
+
+    /// Whether the messages that arrive from `node` now may have waited in its link through a partition.
+    pub(crate) fn follows_long_silence(&self, node: NodeId, now: Instant) -> bool {
+        self.long_silence_ended.get(&node).is_some_and(|at| now < *at + RETRY)
     }
 
     /// Restarts every failure timeout. After a pause of this node, the silence of its peers proves nothing.

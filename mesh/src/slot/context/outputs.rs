@@ -165,6 +165,11 @@ impl Outputs {
         }
     }
 
+    /// Whether a gap notice waits for the next tick.
+    pub(crate) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     /// Notifies the local members of `room` of a gap.
     pub(crate) fn notify_gap(&mut self, slot_log: &SlotLog, room: &RoomKey) {
         let room_state = slot_log.room_state(room);

@@ -137,9 +137,17 @@ impl Stores {
     pub(crate) fn tick(&mut self) -> bool {
         self.peers.values_mut().for_each(|ticks| *ticks = ticks.saturating_sub(1));
         let had_failed = self.has_failed();
-        let is_failing = self.is_distant || self.admission == Err(Refusal::StorageFull);
-        self.failing_ticks = if is_failing { self.failing_ticks.saturating_add(1) } else { 0 };
+        self.failing_ticks = if self.is_failing() { self.failing_ticks.saturating_add(1) } else { 0 };
         had_failed != self.has_failed() || (had_failed && self.failing_ticks.is_multiple_of(REPEAT_TICKS))
+    }
+
+    /// Whether ticks count the duration of a failure, here or at a peer.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.is_failing() || self.failing_ticks > 0 || self.any_has_failed()
+    }
+
+    fn is_failing(&self) -> bool {
+        self.is_distant || self.admission == Err(Refusal::StorageFull)
     }
 
     fn is_backlogged(&self) -> bool {

@@ -3,7 +3,7 @@
 //! Ticks and heartbeats move towards multiples of their intervals in wall time. The heartbeats of nodes whose clocks agree
 //! then share a wake-up, and carry each other's ACKs. A wrong clock delays neither.
 //!
-//! Invariant: no deadline is cancelled. Ticks begin with the first view, so a node without a mesh has none.
+//! Invariant: ticks begin with the first view, so a node without a mesh has none.
 
 use std::{
     collections::BTreeSet,
@@ -17,14 +17,13 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 const TICK_MS: u64 = 100;
 /// The most by which a tick comes early to approach a multiple of `TICK`.
 const TICK_SHIFT_MAX: Duration = Duration::from_millis(10);
-/// `HEARTBEAT_INTERVAL` in whole ticks.
-const HEARTBEAT_PERIOD_MS: u64 = 3 * TICK_MS;
-/// A heartbeat leaves with the first tick after this interval, or with the first of a new period.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// A heartbeat leaves with the first tick after this interval, or with the first after a multiple of it in wall time.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_PERIOD_MS);
+const HEARTBEAT_PERIOD_MS: u64 = 250;
 /// A longer interval between two ticks means that this node was paused.
 const LATE_TICK: Duration = Duration::from_millis(500);
 /// During a pause of this length, another node may have started a new epoch.
-const LONG_PAUSE: Duration = Duration::from_secs(3);
+pub(super) const LONG_PAUSE: Duration = Duration::from_secs(3);
 /// The interval between retries for a slot with pending work.
 pub(crate) const RETRY: Duration = Duration::from_millis(250);
 /// The interval between sweeps, each of which evicts expired data from a share of the slots.
@@ -50,6 +49,9 @@ pub(crate) struct Timers {
     /// How early the next tick is.
     shift: Duration,
     ticks: u32,
+    idle_pace: IdlePace,
+    /// When a tick was last late.
+    late_at: Option<Instant>,
     long_pause_ended: Option<Instant>,
     heartbeat_at: Option<Instant>,
     heartbeat_period: u64,
@@ -57,6 +59,18 @@ pub(crate) struct Timers {
     sweep_turn: u16,
     /// The next retry of each slot in which a request waits for the owner, or an unused subscription will expire.
     retries: BTreeSet<(Instant, u16)>,
+}
+
+/// When the next tick is due if no slot has work until then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum IdlePace {
+    /// As with work, because a peer may be failing.
+    #[default]
+    Usual,
+    /// With the next heartbeat, which is at this time.
+    Heartbeat(Instant),
+    /// With the next sweep or input. Another shard sends the heartbeats, and wakes this one if a peer falls silent.
+    Asleep,
 }
 
 /// A tick that has begun.
@@ -106,13 +120,49 @@ impl Timers {
         self.ticked.get_or_insert(now);
     }
 
-    /// When the next tick, sweep or retry is due.
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+    /// When the next tick, sweep or retry is due. `has_work` returns whether a slot needs the ticks.
+    pub(crate) fn poll_timeout(&self, has_work: impl FnOnce() -> bool) -> Option<Instant> {
+        let tick_at = self.next_tick().and_then(|usual| match self.idle_pace {
+            IdlePace::Usual => Some(usual),
+            _ if has_work() => Some(usual),
+            IdlePace::Heartbeat(at) => Some(at.max(usual)),
+            IdlePace::Asleep => None,
+        });
         let retry_at = self.retries.first().map(|(at, _)| *at);
-        [self.sweep_at, self.ticked.map(|at| at + TICK.saturating_sub(self.shift)), retry_at]
-            .into_iter()
-            .flatten()
-            .min()
+        [self.sweep_at, tick_at, retry_at].into_iter().flatten().min()
+    }
+
+    fn next_tick(&self) -> Option<Instant> {
+        self.ticked.map(|at| at + TICK.saturating_sub(self.shift))
+    }
+
+    /// When the first tick that a sleeping shard skips is due. `None` for any other shard.
+    pub(crate) fn skipped_tick(&self) -> Option<Instant> {
+        self.next_tick().filter(|_| self.idle_pace == IdlePace::Asleep)
+    }
+
+    /// Keeps the time that this shard has slept from counting as a pause of the node, unless it has missed its sweep.
+    pub(crate) fn forget_sleep(&mut self, now: Instant) {
+        if self.ticked.is_some_and(|at| now <= at + SWEEP + LATE_TICK) {
+            self.ticked = self.ticked.max(now.checked_sub(TICK));
+        }
+    }
+
+    /// Whether the last tick has found a peer that may be failing, or a pause of this node.
+    pub(crate) fn is_alert(&self) -> bool {
+        self.ticked.is_some() && self.idle_pace == IdlePace::Usual
+    }
+
+    /// When the heartbeat after the tick at `now` is due. `None` soon after a late tick, which has restarted the peers'
+    /// timeouts, so that their silence would not show yet.
+    pub(crate) fn next_heartbeat(&self, now: Instant) -> Option<Instant> {
+        let wait = Duration::from_millis(HEARTBEAT_PERIOD_MS - self.now_ms % HEARTBEAT_PERIOD_MS);
+        let at = self.heartbeat_at?.min(now + wait);
+        self.late_at.is_none_or(|late_at| late_at + LATE_TICK <= now).then_some(at)
+    }
+
+    pub(crate) fn set_idle_pace(&mut self, pace: IdlePace) {
+        self.idle_pace = pace;
     }
 
     /// Whether the next tick is so late that this node must have been paused.
@@ -132,6 +182,9 @@ impl Timers {
             self.long_pause_ended = Some(now);
         }
         let is_late = self.is_late(now);
+        if is_late {
+            self.late_at = Some(now);
+        }
         self.ticked = Some(now);
         self.shift = Duration::from_millis(self.now_ms % TICK_MS).min(TICK_SHIFT_MAX);
         let period = self.now_ms / HEARTBEAT_PERIOD_MS;
@@ -157,8 +210,8 @@ impl Timers {
         if self.sweep_at.is_some_and(|at| at > now) {
             return None;
         }
-        // Without ticks, the sweep shares the wake-up of the node's other timers, which is at each whole second.
-        let shift = Duration::from_millis(if self.ticked.is_none() { self.now_ms % 1_000 } else { 0 });
+        // The sweep shares the wake-up of the node's other timers, which is at each whole second.
+        let shift = Duration::from_millis(self.now_ms % 1_000);
         self.sweep_at = Some(now + SWEEP.saturating_sub(shift));
         self.sweep_turn = (self.sweep_turn + 1) % AUDIT_TURNS;
         Some(Sweep { turn: self.sweep_turn, shards: u16::from(shards.max(1)) })
@@ -192,7 +245,7 @@ mod tests {
         let (mut timers, start) = (Timers::default(), crate::clock::now());
         timers.start_ticking(start);
         let tick = |_| {
-            let now = timers.poll_timeout().unwrap();
+            let now = timers.poll_timeout(|| true).unwrap();
             let elapsed = u64::try_from((now - start).as_millis()).unwrap();
             timers.set_time(now, wall_ms(elapsed));
             timers.begin_tick(now).unwrap().heartbeat_due.then_some(elapsed)
@@ -203,7 +256,8 @@ mod tests {
     #[test]
     fn nodes_that_start_at_different_times_send_their_heartbeats_together() {
         for started in [0, 37, 199, 250] {
-            assert_eq!((started + heartbeats(|elapsed| started + elapsed).pop().unwrap()) % HEARTBEAT_PERIOD_MS, 0);
+            let last = started + heartbeats(|elapsed| started + elapsed).pop().unwrap();
+            assert!([0, 300].contains(&(last % 500)), "{last}");
         }
     }
 

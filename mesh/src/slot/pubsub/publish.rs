@@ -130,7 +130,8 @@ impl Slots {
             // to the next owner.
             return;
         }
-        if self.cx.timers.follows_long_pause(now) && self.slots.is_owned(number) {
+        let may_be_old = self.cx.timers.follows_long_pause(now) || self.cx.liveness.follows_long_silence(from, now);
+        if may_be_old && self.slots.is_owned(number) {
             // Another epoch may have accepted this publish long ago, and the present time would misplace it in the
             // merge. If not, its origin still has it.
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());

@@ -69,6 +69,11 @@ impl Reads {
         self.running.contains_key(&read)
     }
 
+    /// Whether a read can time out, or waits for its retry.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        !self.running.is_empty() || !self.retries.is_empty()
+    }
+
     /// Takes the read that a reply is for; `None` if it has timed out or was restarted.
     pub(crate) fn finish(&mut self, read: u64) -> Option<PendingRead> {
         self.running.remove(&read)

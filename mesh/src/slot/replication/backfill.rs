@@ -149,6 +149,11 @@ impl Backfill {
         }
     }
 
+    /// Whether a slot waits to request its next page.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.requests.has_waiting()
+    }
+
     /// The page that the slot needs next, and the node to request it from.
     fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
         let state = terms.get(number)?;

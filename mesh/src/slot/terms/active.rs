@@ -60,6 +60,10 @@ impl ActiveSlots {
         }
     }
 
+    pub(crate) fn are_all_at_rest(&self) -> bool {
+        self.held_ticks == 0 && self.active.is_empty() && self.waiting.is_empty()
+    }
+
     pub(crate) fn set(&mut self, number: u16, activity: Activity) {
         self.active.set(number, activity == Activity::Active);
         self.waiting.set(number, activity == Activity::Waiting);
@@ -92,6 +96,10 @@ impl SlotSet {
             let bit = 1 << (number % WORD_BITS);
             *word = if is_member { *word | bit } else { *word & !bit };
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0 == [0; _]
     }
 
     fn iter(&self) -> impl Iterator<Item = u16> {

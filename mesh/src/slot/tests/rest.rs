@@ -62,3 +62,61 @@ fn a_node_that_a_new_slot_does_not_concern_receives_its_term_with_the_next_heart
     world.pass(Duration::from_millis(350));
     assert_eq!(knowing(&world), 6);
 }
+
+/// A cluster of three with a room at rest, whose owner is node 0. Returns the room's replica too.
+fn at_rest() -> (World, RoomKey, usize) {
+    let (mut world, room) = (World::new(3), room_of(0, 3));
+    world.publish_and_settle(0, &room, "x");
+    world.pass(Duration::from_secs(10));
+    let replica = world.nodes[0].slots.terms.term(room.slot()).unwrap().triple.replica.unwrap().node;
+    (world, room, usize::from(replica.0))
+}
+
+/// Lets time pass, and returns how often the timers of a node were due.
+fn timeouts(world: &mut World, node: usize, seconds: u64) -> usize {
+    let step = Duration::from_millis(50);
+    let is_due = |_: &u64| {
+        let is_due = world.nodes[node].slots.poll_timeout().is_some_and(|at| at <= world.now + step);
+        world.pass(step);
+        is_due
+    };
+    (0..20 * seconds).filter(is_due).count()
+}
+
+#[test]
+fn an_idle_shard_ticks_only_for_its_heartbeats() {
+    let (mut world, _, replica) = at_rest();
+    let count = timeouts(&mut world, replica, 10);
+    assert!((40..=55).contains(&count), "{count}");
+    assert!(!world.nodes[replica].slots.wakes_other_shards());
+}
+
+#[test]
+fn an_idle_shard_wakes_the_others_before_a_silent_owner_times_out_and_replaces_it_in_time() {
+    let (mut world, room, replica) = at_rest();
+    world.stalled.extend([(0, 1), (0, 2), (1, 0), (2, 0)]);
+    world.pass(Duration::from_millis(650));
+    assert!(world.nodes[replica].slots.wakes_other_shards());
+    world.pass(Duration::from_millis(500));
+    assert!(world.nodes[replica].slots.terms.as_owner(room.slot()).is_some());
+}
+
+#[test]
+fn a_further_shard_sleeps_until_its_sweep_and_does_not_take_that_for_a_pause() {
+    let (mut world, _, replica) = at_rest();
+    let (start, start_ms, slots) = (world.now, world.now_ms, &mut world.nodes[replica].slots);
+    slots.cx.config.shard = 2;
+    let mut times = Vec::new();
+    while let Some(now) = slots.poll_timeout().filter(|at| *at < start + Duration::from_secs(10)) {
+        slots.update_traffic(|_| Some(now));
+        slots.handle_timeout(now, start_ms + u64::try_from((now - start).as_millis()).unwrap());
+        assert!(!slots.cx.liveness.has_just_resumed(now));
+        times.push(now);
+    }
+    assert!(times.len() <= 20 && slots.skipped_tick().is_some(), "{}", times.len());
+
+    let after_pause = start + Duration::from_secs(14);
+    slots.update_traffic(|_| Some(after_pause));
+    slots.handle_timeout(after_pause, start_ms + 14_000);
+    assert!(slots.cx.liveness.has_just_resumed(after_pause) && slots.cx.timers.follows_long_pause(after_pause));
+}

@@ -282,7 +282,7 @@ impl Path {
         for sent in self.in_flight.drain(..) {
             match sent {
                 Sent::Frame(lane, frame) => {
-                    to.mesh.count_frame(from, lane, &frame);
+                    to.mesh.note_frame(from);
                     to.receive(Event::Frame { from, lane, frame });
                 }
                 Sent::Request(body, reply) => {

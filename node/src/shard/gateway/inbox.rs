@@ -40,6 +40,7 @@ impl Gateway {
             Message::Store(message) => self.slots.handle_store(message, &mut self.tally, now),
             Message::Admin(message) => self.handle_admin(message, now),
             Message::Worker(message) => Driver::new(self, now).handle(message),
+            Message::Wake => {}
         }
     }
 

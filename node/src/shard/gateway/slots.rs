@@ -260,15 +260,29 @@ impl SlotDriver {
         self.slots.poll_timeout()
     }
 
+    /// Runs the tick that sleeping slots have skipped, so that the next input finds the time and the peers up to date.
+    pub(super) fn wake(&mut self) {
+        if self.slots.skipped_tick().is_some_and(|due| due <= clock::now()) {
+            self.run_timers(clock::now());
+        }
+    }
+
     /// Runs the slots' timers if they are due.
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, outgoing: &mut Outgoing, now: Instant) {
         if self.slots.poll_timeout().is_some_and(|at| at > now) {
             return;
         }
+        self.run_timers(now);
+        if self.slots.wakes_other_shards() {
+            outgoing.send_to_shards(Some(self.shard), || Message::Wake);
+        }
+    }
+
+    fn run_timers(&mut self, now: Instant) {
         self.check_store(0);
         if let Some(mesh) = &self.context.mesh {
             self.slots.set_expected_peers(mesh.seeded_peers());
-            self.slots.update_traffic(|node| (0..LANES).map(|lane| mesh.received_bytes(node, lane)).sum(), now);
+            self.slots.update_traffic(|node| mesh.last_received(node));
         }
         self.slots.handle_timeout(now, clock::wall_ms());
     }

@@ -35,6 +35,10 @@ impl Requests {
         if self.running.len() < window { self.waiting.pop_first() } else { None }
     }
 
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(super) fn start(&mut self, id: u64, request: Running) {
         self.running.insert(id, request);
     }

@@ -577,6 +577,13 @@ fn one_node_may_be_partitioned_at_any_moment() {
 }
 
 #[test]
+fn a_publish_that_waited_in_a_link_through_a_partition_keeps_its_place_in_the_merge() {
+    for seed in [4, 18] {
+        check("cut-replica", seed..seed + 1);
+    }
+}
+
+#[test]
 fn one_link_may_be_cut_at_any_moment() {
     for name in ["link-to-replica", "link-to-witness", "link-of-others"] {
         assert_eq!(check(name, SEEDS)["cuts"], 10, "{name}");
