@@ -1,13 +1,11 @@
 """One HTTP request of an emitter on an open connection.
 
-`http.client` sends a body in a second write, and parses headers as those of an email, which is most of a job's work
-for an emit. So it only reads the replies that are not a plain confirmation.
+`http.client.HTTPConnection` would send the body in a second write, which wakes the node twice.
 """
 
 import contextlib
 import http.client
 import json
-import re
 import socket
 from typing import NamedTuple
 
@@ -15,9 +13,6 @@ from .._wire.fields import Json
 
 # A page of users has up to 1.6 MB.
 _MAX_RESPONSE = 4 << 20
-_CONFIRMATION = re.compile(
-    rb'HTTP/1\.1 200 OK\r\n(?:(?!(?i:connection: *close))[^\r]+\r\n)+\r\n\{"problems":\[\]\}',
-)
 
 
 class Response(NamedTuple):
@@ -34,8 +29,6 @@ def exchange(stream: socket.socket, path: str, headers: str, body: bytes | None)
     with contextlib.suppress(ConnectionError):
         stream.sendall(f"{method} {path} HTTP/1.1\r\n{headers}{length}\r\n".encode() + (body or b""))
     with http.client.HTTPResponse(stream) as response:
-        if _CONFIRMATION.fullmatch(response.fp.peek()):
-            return Response(200, {"problems": []}, will_close=False)
         response.begin()
         content = response.read(_MAX_RESPONSE)
         if response.length:
