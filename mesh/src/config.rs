@@ -34,8 +34,9 @@ pub struct Config {
     /// Whether to remove a member from the view some seconds after it has left, or is down and the seeds no longer
     /// list it. This suits nodes that get a new ordinal at each start.
     pub forgets_unlisted: bool,
-    /// Whether to refuse a new link if the peer has this setting too, the two share no seed, the seeds of each list that
-    /// node itself, and the seeds of one do not list the other node. It has no effect with more than 200 seeds.
+    /// Whether to refuse a new link to a node of another service. That is the case if the peer has this setting too,
+    /// the two share no seed, each one's seeds list that node itself, and the seeds of one do not list the other node.
+    /// It has no effect with more than 200 seeds.
     pub refuses_other_services: bool,
     /// Timer settings.
     pub timings: Timings,

@@ -12,8 +12,8 @@ use crate::{LANES, pipe};
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// The bytes that all lanes together may have in flight.
 const LANE_WINDOWS: u32 = STREAM_WINDOW * LANES as u32;
-/// The most bytes that the usual number of pipes (application byte streams) can have in flight. It is added to the
-/// connection and send windows, so that pipes never reduce the lanes' share.
+/// The most bytes that a new link's pipes (application byte streams) can have in flight. It is added to the connection
+/// and send windows, so that pipes never reduce the lanes' share.
 #[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
 const PIPE_WINDOWS: u32 = pipe::WORST as u32;
 /// The receive window of a connection. The lanes can fill only half of the part that is not reserved for pipes.
@@ -53,7 +53,7 @@ impl Windows {
         self.reserve(Reserved { streams, further_pipes: 0 });
     }
 
-    /// Makes room for this many pipes beyond the usual number.
+    /// Makes room for this many pipes beyond those of a new link.
     pub(crate) fn reserve_for_pipes(&self, further_pipes: usize) {
         self.reserve(Reserved { streams: 0, further_pipes });
     }

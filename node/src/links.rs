@@ -11,7 +11,7 @@
 //! | `dispatch` | Handles each command, or routes it to the shards |
 //! | `batches` | Collects the commands for each shard that they concern |
 //! | `barrier` | Decides when a link waits for the shards to apply its bulk operations |
-//! | `removals` | Keeps a link's operations behind the bulk operations that have caused them |
+//! | `removals` | Delays a link's operations until the bulk operations that precede them have been applied |
 //! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
 //! | `budget` | Bounds what a link has in progress |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
@@ -28,7 +28,7 @@
 //! | `emitters` | The broadcasts of processes without clients |
 //! | `repeated` | Warns about broadcasts that several workers each send |
 //! | `replayed` | Decides which named events are stored for a replay |
-//! | `retaining` | Turns retained events into writes of values |
+//! | `retaining` | Stores the events of `replay.retain` |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod absence;

@@ -12,7 +12,7 @@
 //! | `link` | One link's credit, load and lifetime |
 //! | `choice` | The worker for a new connection |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
-//! | `causes` | Keeps an operation behind those of other senders that its node had seen |
+//! | `causes` | Causal order: delays an operation until those that may have caused it have arrived |
 //! | `losses`, `notices` | The rooms of operations that cannot be sent again |
 //! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
 //! | `clocks` | How far the peers' clocks are from this node's |
@@ -84,7 +84,8 @@ pub(crate) mod verdict;
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
-/// The revision that a node states to workers and to their carriers. They refuse or downgrade at a lower one.
+/// The protocol revision that a node sends to workers and to the nodes that carry their links. With a lower one, they
+/// refuse the link or use fewer features.
 pub(crate) const REVISION: u16 = 7;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.

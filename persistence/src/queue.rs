@@ -110,7 +110,7 @@ struct State {
     session: u64,
     /// Pending confirmations, each with the number of writes that were accepted before it.
     confirmations: VecDeque<(u64, Confirmation)>,
-    /// Those that wait only for the write. They hasten no sync.
+    /// The confirmations that wait only until the kernel has the write. They trigger no early sync.
     write_confirmations: VecDeque<(u64, Confirmation)>,
     requests: VecDeque<(u64, Request)>,
     /// For the request being served, the number of writes that were accepted before it.

@@ -21,8 +21,8 @@ pub trait Retention: Send + Sync {
         Duration::ZERO
     }
 
-    /// Whether a room yields first when memory is short. A full store in memory shortens the largest such rooms before it
-    /// evicts the oldest records, and [`crate::Store::limit_index_to`] applies to them.
+    /// Whether a room loses records first when memory is short. A full store in memory shortens the largest such rooms
+    /// before it evicts the oldest records, and [`crate::Store::limit_index_to`] applies to them.
     fn is_expendable(&self, _room: &[u8]) -> bool {
         false
     }

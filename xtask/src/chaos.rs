@@ -60,7 +60,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(ended.success())
 }
 
-/// A scenario empties its folder, so each has its own. The records of other failed trials must stay.
+/// The folder of a scenario. A run empties it, and must keep the records of other scenarios that have failed.
 fn folder_of(scenario: &str) -> PathBuf {
     run::target().join("chaos").join(scenario)
 }

@@ -10,13 +10,13 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{FREE, PipeUse, WINDOW};
 
-/// The maximum number of open brief pipes from this node to one peer. Most of them carry waiting long-polls.
+/// The maximum number of open short-lived pipes from this node to one peer. Most of them carry waiting long-polls.
 const BRIEF: usize = 2_048;
-/// The lasting pipes for which every link has room.
+/// The number of long-lived pipes for which every link has room from the start.
 const LASTING: usize = 1_024;
-/// The maximum number of lasting pipes to one peer. The application's memory limits them earlier.
+/// The maximum number of long-lived pipes to one peer. The application usually reaches its memory limit first.
 const LASTING_MAX: usize = 1 << 18;
-/// The usual number of pipes: those for which every link has room.
+/// The number of pipes for which every link has room from the start.
 pub(crate) const PIPES: usize = BRIEF + LASTING;
 /// The unacknowledged bytes that all pipes of one [`PipeUse`] may have together, in addition to [`FREE`] bytes each.
 const BUDGET: usize = 1 << 20;
@@ -30,7 +30,7 @@ const _: () = assert!(BUDGET >= 16 * WINDOW, "one pipe is a small part of the bu
 pub(crate) struct Pipes {
     open: [Arc<Semaphore>; 2],
     budgets: [Arc<Semaphore>; 2],
-    /// Each lasting pipe of the link holds a clone.
+    /// Each long-lived pipe of the link holds a clone, so the reference count is their number.
     lasting: Arc<()>,
 }
 
@@ -41,13 +41,13 @@ impl Pipes {
         Pipes { open, budgets: [BUDGET; 2].map(semaphore), lasting: Arc::default() }
     }
 
-    /// The pipes beyond [`PIPES`] for which the link needs room. It stays at least `LASTING / 2` ahead of the open ones.
+    /// How many pipes beyond [`PIPES`] the link needs room for, to keep at least `LASTING / 2` spare long-lived ones.
     pub(crate) fn further(&self) -> usize {
         let open = (Arc::strong_count(&self.lasting) - 1).min(2 * LASTING_MAX);
         (open + LASTING / 2).next_multiple_of(LASTING) - LASTING
     }
 
-    /// Counts a lasting pipe until the result is dropped.
+    /// Counts a long-lived pipe until the result is dropped.
     pub(super) fn count(&self, purpose: PipeUse) -> Option<Arc<()>> {
         (purpose == PipeUse::Lasting).then(|| self.lasting.clone())
     }

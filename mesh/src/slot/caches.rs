@@ -24,8 +24,8 @@ impl Slots {
     /// [`Retention::is_evictable`](super::Retention::is_evictable) selects take about `bytes_max`. Returns their size
     /// before and afterwards. It visits every room.
     ///
-    /// An owner that also holds copies keeps half of that, and its replicas follow it. So the copies reach the limit only
-    /// if their owners have more memory.
+    /// A node that also holds copies uses only half of that for the slots that it owns, and its replicas evict the same
+    /// rooms. So the copies reach the limit only if their owners have more memory.
     pub fn trim_rooms(&mut self, bytes_max: usize) -> (usize, usize) {
         let (limits, copies) = (&self.cx.config.limits, Vec::from_iter(self.terms.copies_mut()));
         let owned_max = if copies.is_empty() { bytes_max } else { bytes_max / 2 };

@@ -60,7 +60,7 @@ impl Frame {
     }
 }
 
-/// A publisher's entry may begin like a tag, but then has no dot.
+/// Whether an entry of `except` is a tag. A publisher's own entry may begin like one, but then has no dot.
 fn is_tag(entry: &str) -> bool {
     entry.starts_with('\0') && entry.contains('.')
 }

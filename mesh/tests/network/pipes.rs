@@ -120,7 +120,7 @@ fn opening_fails_immediately_without_a_link_or_capacity() {
 }
 
 #[test]
-fn a_link_grows_with_its_lasting_pipes() {
+fn the_windows_of_a_link_grow_with_its_long_lived_pipes() {
     const PIPES: usize = 12_000;
     let nodes = two();
     // Together, the unread bytes exceed the windows of a new link.

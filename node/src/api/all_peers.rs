@@ -18,7 +18,7 @@ pub(super) async fn request<T: DeserializeOwned>(
     request_members(node, kind, body, timeout).await.into_iter().map(|(peer, reply)| (peer.name, reply)).collect()
 }
 
-/// As [`request`], with all that the view has about each peer.
+/// As [`request`], but returns each peer's [`Member`] with its reply.
 pub(super) async fn request_members<T: DeserializeOwned>(
     node: &NodeState,
     kind: &str,

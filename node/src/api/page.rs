@@ -35,7 +35,8 @@ const FILES: &[(&str, &str, &str)] = &[
     own!("table.js", SCRIPT),
 ];
 
-/// The page must know whether `starling start` runs the node, also when it has no key or the node has stopped.
+/// Serves the console. The HTML shows whether `starling start` runs the node, because the console needs that also
+/// without a key, or after the node has stopped.
 async fn page(State(state): State<Shared>) -> Html<String> {
     let page = include_str!("../../assets/console/index.html");
     let has_application = state.context.settings().config.has_application();

@@ -38,7 +38,7 @@ enum PeerRequest {
     },
     /// Which of these event names the peer's clients have chosen.
     FromClients(Vec<String>),
-    /// The peer keeps this for the time after the sender's departure.
+    /// The sender's clients and traffic, which the peer keeps in order to report them after the sender has left.
     Clients(sharing::Update),
 }
 

@@ -39,7 +39,7 @@ const DISCONNECT_PAUSE_MAX: Duration = Duration::from_millis(100);
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
-/// Replaces both for an instance without a volume.
+/// Replaces `DRAIN_GRACE` and `LAST_INPUT_MAX` for an instance without a volume.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling start`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
 /// The same for requests to `server.upstream`. An event stream always takes this long.
 const UPSTREAM_REQUESTS_MAX: Duration = Duration::from_secs(5);
-/// The least time for those after the application of `starling start` has stopped.
+/// The least time that those requests get after the application of `starling start` has stopped.
 const LAST_PAGES_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for the store's queue to empty before closing the store. Closing has a timeout of its own.
 const STORE_MAX: Duration = Duration::from_secs(5);

@@ -149,7 +149,7 @@ pub(super) async fn watch(node: &NodeState) {
     }
 }
 
-/// Logs a lasting shortfall at intervals, and its end.
+/// Logs at intervals that expected nodes are still missing, and once when all are present.
 #[derive(Default)]
 struct ShortfallLog {
     due: Option<Instant>,

@@ -13,10 +13,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{platform, shard::context::Context, worker::profile::Profile};
 
-/// A request that arrives between the close of the application's server and the next check gets no response.
+/// Short, because a request between the close of the application's server and the next check gets no response.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// `sessions_ended` is cancelled when no Socket.IO session needs the port any more.
+/// Closes the client port once `sessions_ended` is cancelled and no process of the application listens for pages.
 pub(super) async fn close_port(context: Arc<Context>, sessions_ended: CancellationToken) {
     sessions_ended.cancelled().await;
     while page_servers(&context).any(is_listening) {
@@ -33,7 +33,7 @@ fn page_servers(context: &Context) -> impl Iterator<Item = SocketAddr> {
     links.into_iter().filter_map(|link| link.http_address()).chain(without_worker)
 }
 
-/// Binds the address without listening, which fails only beside a listener. Unlike a connect, no server notices that.
+/// Whether a server listens at an address. It tests that with a bind, because the server would notice a connect.
 fn is_listening(address: SocketAddr) -> bool {
     platform::bound_socket(address, |_| Ok(())).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }

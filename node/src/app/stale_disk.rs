@@ -29,13 +29,13 @@ use crate::{
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a starting instance with a doubt waits for the links to the peers that it knows of.
+/// How long a starting instance that may have missed an erasure waits for the links to its known peers.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 const LINK_POLL: Duration = Duration::from_millis(20);
-/// How long the slots of an instance that has served get to merge with those that have the erasures.
+/// How long a serving instance still withholds its old events, while its slots merge with those that have the erasures.
 const MERGE_WAIT: Duration = Duration::from_secs(5);
 
-/// What each peer's process, by its number and generation, is known to know.
+/// The [`Knowledge`] that each peer has been sent, by its number and generation.
 type Informed = HashMap<(NodeId, u64), Knowledge>;
 
 /// Decides what the instance withholds when it begins to serve.
@@ -56,7 +56,7 @@ pub(super) async fn check(node: &NodeState) {
     }
 }
 
-/// Informs the peers, keeps the record current, and shows the events once their doubt has ended. Never returns.
+/// Informs the peers, keeps the record current, and shows the old events once no erasure can be missing. Never returns.
 pub(super) async fn watch(node: &NodeState) {
     if !node.settings().config.has_application() {
         return pending().await;
@@ -83,7 +83,7 @@ pub(super) async fn watch(node: &NodeState) {
     pending::<()>().await;
 }
 
-/// Records the peers that may outlast this process. This blocks if they have changed.
+/// Records the peers that may keep running after this process has ended. This blocks if they have changed.
 pub(super) fn record(node: &NodeState) {
     let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return node.withheld.save(BTreeSet::new()) };
     let mut running: BTreeSet<u16> = running_peers(&view, node.node).map(|member| member.node.0).collect();
@@ -108,7 +108,7 @@ async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
     for (peer, reply) in due.into_iter().zip(replies) {
         match reply {
             Ok(knowledge) => node.withheld.merge(knowledge),
-            // A node of 0.7.0 cannot tell, and shows what it has anyway.
+            // A node of 0.7.0 does not track missed erasures, and shows its events anyway.
             Err(RequestError::Refused) => node.withheld.dismiss_doubt(),
             Err(_) => continue,
         }

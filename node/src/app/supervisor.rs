@@ -6,11 +6,11 @@
 //! | `execution`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
 //! | `input`, `output` | Its standard streams |
 //! | `environment`, `directory`, `preload` | Its variables, its directory, and the worker packages |
-//! | `env_files` | Finds the variables that its environment files set in vain |
+//! | `env_files` | Finds the variables in its environment files that would have no effect |
 //! | `control`, `members` | The connections on which its workers announce themselves and get requests. `control.md` specifies them |
 //! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
-//! | `placement`, `facts` | Decide what becomes of each of its HTTP servers, and gather the facts for that |
+//! | `placement`, `facts` | Decide for which of its HTTP servers the node listens, and gather the facts for that |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
 //! | `listener_transfer` | Takes over a socket on which it already listens |
 //! | `unloaded`, `reservation` | Find the servers in which Starling has not loaded, and keep them from the port |
@@ -18,7 +18,7 @@
 //! | `own_processes` | Finds several processes of its own that have no adapter |
 //! | `objections` | Refuses a start that would give wrong results, unless that interrupts a service |
 //! | `privileges` | Warns if only the node runs as root |
-//! | `storage` | Reports where its history lies, and checks that the history is its own |
+//! | `storage` | Reports where its history is stored, and checks that the history is its own |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all runners and of one |
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |

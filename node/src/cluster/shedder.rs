@@ -42,7 +42,7 @@ impl Shedder {
         }
         let shares =
             if count == usize::MAX { vec![usize::MAX; self.remaining.len()] } else { shares(&self.remaining, count) };
-        // In an automatic rebalance, a count of 0 would make a shard list its connections anew.
+        // In an automatic rebalance, a count of 0 would make a shard choose its candidates again.
         let is_automatic = self.motive.is_some();
         self.request(context, shares.into_iter().enumerate().filter(|(_, count)| *count > 0 || !is_automatic)).await
     }
@@ -52,7 +52,7 @@ impl Shedder {
         self.motive.is_some() && self.remaining.iter().all(|left| *left == 0)
     }
 
-    /// `shares` has the number of each shard that takes part, with its count.
+    /// Requests the shards to close connections. `shares` has the index of each shard, with its count.
     async fn request(&mut self, context: &Context, shares: impl Iterator<Item = (usize, usize)>) -> usize {
         let mut replies = Vec::new();
         let (reason, motive) = (self.reason, self.motive);

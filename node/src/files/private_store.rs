@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::durable;
 
-/// Has the application's directory, for an operator.
+/// The file that names the application's directory, for an operator.
 const DIRECTORY_FILE: &str = "application";
 const RECORD_FILE: &str = "owner.json";
 /// The longest `replay.ttl`. It applies to a folder of 0.7.0, which has no record.
@@ -113,8 +113,8 @@ impl PrivateStore {
     }
 }
 
-/// The folder of a running start. Another service's start looks the same until its application listens, so the claim
-/// shortens no event's life before a port has confirmed it.
+/// The folder that this start uses. Until the application listens, the node cannot tell it from another service with
+/// the same command. So the folder keeps the longer of both starts' ttls until [`Claim::confirm`].
 #[derive(Debug)]
 pub(crate) struct Claim {
     folder: PrivateStore,
@@ -133,7 +133,7 @@ impl Claim {
         self.record.lock().ttl
     }
 
-    /// A port of the last start, if that had none of these. A confirmed service may move to any port.
+    /// A port of the last start, if that listened on none of `ports`. Always `None` after [`Claim::confirm`].
     pub(crate) fn other_port(&self, ports: &[u16]) -> Option<u16> {
         let earlier = &self.record.lock().ports;
         let is_same = self.is_confirmed.load(Relaxed) || ports.iter().any(|port| earlier.contains(port));

@@ -4,7 +4,8 @@
 //! another shard could deliver the link's next event first. A handler that this event triggers would then see a socket in
 //! rooms that it has left.
 //!
-//! Invariant: the waits take a bounded share of a link's time, so busy shards do not limit it to one operation per turn.
+//! Invariant: the waits take a bounded share of a link's time. Busy shards thus do not limit the link to one operation
+//! for each iteration of their event loops.
 
 use std::time::{Duration, Instant};
 
@@ -16,10 +17,10 @@ use crate::runtime::{
 /// The microseconds that a link may wait in each second, and in a burst.
 const MICROS_PER_SECOND: u64 = 250_000;
 const BURST_MICROS: u64 = 1_000_000;
-/// The least that one wait counts. Even a short one ends a batch, which would make a long loop of joins and emits five
-/// times slower.
+/// The least time that one wait is charged. Even a short wait ends a batch, which would make a long loop of joins and
+/// emits five times slower.
 const CHARGE_MIN: Duration = Duration::from_millis(1);
-/// The most that one wait counts, so that a pause of this node does not use up the allowance.
+/// The most time that one wait is charged, so that a stall of this node does not use up the allowance.
 const CHARGE_MAX: Duration = Duration::from_millis(50);
 
 /// The barrier of one link.

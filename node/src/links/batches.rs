@@ -104,7 +104,8 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Adds a bulk operation, and closes the sockets on which it gives an overtaken removal an effect.
+    /// Adds a bulk operation. If a late removal depends on a room that it changes, this closes the sockets that the
+    /// removal would now change.
     pub(super) async fn push_bulk(&mut self, bulk: Arc<Bulk>) {
         // While this function holds the operation, no other link counts it as applied.
         self.push_shared(&Shared::Bulk(bulk.clone()));
@@ -114,7 +115,7 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Completes when a command may be added that can trigger a handler: after the earlier bulk operations.
+    /// Waits until the shards have applied the earlier bulk operations. Must precede what can trigger a handler.
     pub(super) async fn await_bulk_operations(&mut self) {
         if self.barrier.is_due() {
             self.flush().await;
@@ -182,7 +183,7 @@ impl<'a> Batches<'a> {
         }
         if self.barrier.take_due() {
             let began = clock::now();
-            // The whole budget is free when every shard has ended the turn in which it received its batch.
+            // The whole budget is free once every shard has ended the event-loop iteration that received its batch.
             self.turn.take(TURN_BYTES).await;
             self.barrier.charge(began, clock::now());
         }

@@ -156,7 +156,7 @@ impl Carrier {
         Ok(())
     }
 
-    /// Puts a stamp before the first frames for all links in this read. The previous read has left none behind.
+    /// Puts a stamp before this read's first frames for all links. No frames of an earlier read are still pending.
     fn stamp_all(&mut self) {
         self.stamper.stamp_all(self.context.workers.causes(), &mut self.shared);
     }

@@ -163,7 +163,7 @@ impl<'a> Dispatcher<'a> {
         Ok(())
     }
 
-    /// Pauses the link until the shards have been passed the operations that a stamp names.
+    /// Pauses the link until the shards have been sent the operations that a stamp names.
     async fn await_causes(&mut self, mut stamp: Stamp) {
         let (context, sender) = (self.context, self.batches.sender());
         // A stamp before the end of a resend could name the effects of the resent operations.
@@ -189,7 +189,7 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Records that no input of the link waits behind the next commands.
+    /// Records that the link has no unread input beyond the next commands.
     pub(super) fn note_drained(&mut self) {
         self.batches.sender().note_drained();
     }

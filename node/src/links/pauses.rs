@@ -1,9 +1,9 @@
 //! Reports a gap for the senders that have vanished while this node was paused, if no peer knows what they had sent.
 //!
-//! An instance that stops does not wait for a silent node, and takes its last operations along. `absence` fetches them
+//! An instance that stops does not wait for a silent node, which then lacks its last operations. `absence` fetches them
 //! from a *witness*, which is a peer that has been running since before the pause. A cluster of two has none left.
 //!
-//! Invariant: a node that has not been paused reports no gap here, so the loss of a machine closes no bystander.
+//! Invariant: a node that has not been paused reports no gap here, so a lost machine closes no other node's clients.
 
 use std::{
     collections::BTreeMap,
@@ -76,7 +76,7 @@ impl Doubt {
         self.since = clock::now();
     }
 
-    /// Clears the senders of which this node has as much as the witnesses.
+    /// Queries the witnesses, and drops the senders of which this node has as many operations as they have.
     async fn consult(&mut self, context: &Context) {
         let running = directory::peers(context).into_iter().filter(|peer| self.witnesses.contains(peer));
         let replies = join_all(running.map(|peer| audit::heads(context, peer.0))).await;
@@ -90,7 +90,8 @@ impl Doubt {
         }
     }
 
-    /// Decides without a witness. A sender that responds on a link has resent what this node lacked.
+    /// Reports a gap for each sender without a link, if no witness has replied in time. A sender that responds on a
+    /// link has resent what this node lacked.
     fn expire(&mut self, context: &Context) {
         if clock::now() < self.since + WITNESS_TIMEOUT {
             return;

@@ -1,4 +1,5 @@
-//! Keeps an operation behind the [removals](crate::worker::causes) that its sender could know, on every kind of link.
+//! Delays an operation until the [removals](crate::worker::causes) that its sender could know of have been applied, on
+//! every kind of link. A removal is any bulk join, leave or disconnect.
 //!
 //! A node announces each removal to its workers before a client can react to it. A worker names those removals before
 //! its next operation, and resends them with it. A feed names those that its node has. A stored message that arrives
@@ -36,7 +37,7 @@ use crate::{
     },
 };
 
-/// If no peer has listed the removals after this time, any socket may be concerned.
+/// How long to request the removals from the peers. If none has listed them by then, any socket may be concerned.
 const REQUESTS_MAX: Duration = Duration::from_secs(5);
 const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 
@@ -127,7 +128,7 @@ async fn settle(context: &Context, (source, position): Cause) {
         Some((position, Vec::new()))
     } else {
         let request = request_missed(context, (source, position), after, is_known);
-        // A sender that neither this node nor a peer knows has ended before their time.
+        // If neither this node nor a peer knows the sender, it ended before they started.
         timeout(REQUESTS_MAX, request).await.ok().or((!is_known).then(|| (position, Vec::new())))
     };
     let upto = missed.as_ref().map_or(position, |(upto, _)| *upto);
@@ -186,7 +187,7 @@ fn prevent_recovery(context: &Context, Bulk { target, action, .. }: &Bulk) {
     }
 }
 
-/// How far this node is in a sender without a link. A node that has started later has the position of its peers.
+/// This node's position in the operations of a sender without a link. A node that started later has that of its peers.
 fn absent_position(context: &Context, source: u64) -> Option<u64> {
     context.workers.continuity().position_of(&id_of(source))
 }

@@ -2,7 +2,7 @@
 
 use crate::{config::NodeConfig, runtime::clock, state::NodeState, worker::command::Broadcast};
 
-/// So many bytes of a link's broadcasts are examined, so that the check has no lasting cost.
+/// The bytes of a link's first broadcasts that are examined. After those the check costs nothing.
 const BYTES_MAX: usize = 2 << 20;
 /// What a broadcast counts in addition to its packet.
 const BROADCAST_BYTES: usize = 128;

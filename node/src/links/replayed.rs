@@ -28,7 +28,7 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
         Command::Broadcast(broadcast) | Command::RemoveValue(broadcast) => {
             (&broadcast.packet, &|| obstacle(context, broadcast))
         }
-        // Its exceptions are its sender, and the sockets that the worker has served itself.
+        // It excepts only its sender, and the sockets that the worker has served itself.
         Command::Publish(publish) if publish.is_for_replay => (&publish.broadcast.packet, &|| {
             obstacle(context, &publish.broadcast).filter(|why| *why != Unstored::Excepted)
         }),
@@ -42,7 +42,7 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
     if let Some(index) = replay::index_of(config, packet.frames()).filter(|index| names.is_active(*index)) {
         why().into_iter().for_each(|why| names.explain(&config.events[index], why));
     } else if let Some(index) = retained::index_of(config, packet.frames()) {
-        // Only its `RETAIN` shows whether a broadcast's exception is its sender.
+        // Only the worker's `RETAIN` shows whether a broadcast excepts more than its sender.
         let applies = |why: &Unstored| match why {
             Unstored::OneSocket | Unstored::Local | Unstored::Acks => true,
             Unstored::Excepted => is_removal,

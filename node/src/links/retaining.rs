@@ -1,4 +1,4 @@
-//! Turns the broadcasts that `replay.retain` names into writes of values.
+//! Stores the broadcasts that `replay.retain` names as the *values* (newest events) of their rooms.
 //!
 //! Every node records each such broadcast. One node, which the sender chooses, also stores it in each of its rooms or
 //! removes their values.
@@ -35,13 +35,13 @@ const EXCEPT_MAX: usize = 200;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CHECKS_MAX: usize = 512;
 
-/// Has the shards check the logs whose last event may never be stored. Never returns.
+/// Makes the shards check the logs whose last event may never be stored. Never returns.
 pub(crate) async fn watch(context: &Context) {
     if context.settings().config.replay.retain.is_empty() {
         return std::future::pending().await;
     }
     let values = context.workers.values();
-    // The events from before this node's start are not on their way.
+    // Stored events from before this node's start will never arrive here, so no read should wait for them.
     values.seen().note_missed(values.now_us());
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -52,7 +52,7 @@ pub(crate) async fn watch(context: &Context) {
     }
 }
 
-/// A log that a broadcast concerns, and the mark of the members that have its room with the other type.
+/// The log of one of a broadcast's rooms. `foreign` excepts the members with the other room type, as "7" for 7.
 struct Target {
     log: RoomKey,
     foreign: Option<ByteString>,
@@ -78,8 +78,8 @@ impl<'a> Retaining<'a> {
         Some(Retaining { context, link: link.clone(), budget: Budget::shared(values.free().clone(), PENDING_BYTES) })
     }
 
-    /// Records a broadcast that is no publish. Its sender does not repeat the request to store it, and one of 0.7.0
-    /// makes none, so its logs are checked.
+    /// Records a broadcast that is not a `PUBLISH`, and has its logs checked later. Its sender does not retry the
+    /// request to store it, and a worker of 0.7.0 makes none.
     pub(super) fn note(&self, broadcast: &Broadcast) {
         let targets = self.targets(broadcast);
         if !targets.is_empty() {
@@ -94,7 +94,7 @@ impl<'a> Retaining<'a> {
         self.store(targets.into_iter().map(|target| (target, stamp)), broadcast, is_value, batches).await;
     }
 
-    /// Stores an emitter's broadcast that is no publish, after this node has delivered it.
+    /// Stores an emitter's broadcast that is not a `PUBLISH`, after this node has delivered it.
     pub(super) async fn retain_emitted(&self, broadcast: &Broadcast, batches: &mut Batches<'_>) {
         let event = EventKey::of_content(broadcast.packet.frames());
         let stamped = |target| self.stamp_of_earlier(&target, event).map(|stamp| (target, stamp));
@@ -116,7 +116,7 @@ impl<'a> Retaining<'a> {
         }
     }
 
-    /// Records a publish, and submits it if it requests that. Returns false if it is no room's value.
+    /// Records a `PUBLISH`, and stores it if it requests that. Returns false if it is not a retained event.
     pub(super) async fn publish(&self, publish: &Publish, batches: &mut Batches<'_>) -> bool {
         let (Publish { number, broadcast, .. }, hello) = (publish, self.link.hello());
         let Some(target) = self.targets(broadcast).pop() else { return false };
@@ -181,7 +181,8 @@ impl<'a> Retaining<'a> {
         broadcast.packet.frames().len() > self.context.settings().session.max_payload
     }
 
-    /// A removal if there is no `id` for the value, or if the broadcast is not for the whole room.
+    /// Creates the write for a broadcast. It removes the value if there is no `id`, or the broadcast is not for the
+    /// whole room.
     async fn write(
         &self,
         Target { log, foreign }: Target,

@@ -5,7 +5,7 @@
 //! Invariants:
 //! - An expired, altered or foreign ticket only leads to a full handshake.
 //! - A ticket grants nothing: the node requests no client certificates, and accepts no early data.
-//! - A secret that the node has drawn exists only in memory, and issues tickets for one lifetime.
+//! - A secret that the node has generated exists only in memory, and issues tickets for one ticket lifetime.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ const SALT_BYTES: usize = 16;
 /// The settings of the application's HTTPS server. It has a secret, and therefore no `Debug`.
 #[derive(Default, Deserialize)]
 pub(crate) struct TicketSettings {
-    /// It follows from the server's ticket keys.
+    /// Derived from the server's ticket keys.
     secret: Option<String>,
     seconds: Option<u32>,
 }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drawn_secret_is_erased_after_two_periods_with_or_without_visits() {
+    fn a_generated_secret_is_erased_after_two_periods_with_or_without_handshakes() {
         for visits in [&[4, 6][..], &[6]] {
             let tickets = Tickets::default();
             let ticket = tickets.issue(SESSION, 3 * HOUR).unwrap();

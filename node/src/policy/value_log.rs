@@ -7,7 +7,7 @@ use mesh::room::RoomKey;
 /// Precedes the event's name and the room's. An event's name has no control character.
 const SEPARATOR: char = '\u{3}';
 
-/// The writes that a log retains. The newest event is not the last of them if others have arrived late.
+/// The number of writes that a log keeps. The newest event is not the last write if older ones have arrived late.
 pub(crate) const SIZE: u32 = 4;
 
 /// The log of the events named `name` in a room.

@@ -1,7 +1,7 @@
 //! One budget for what a node keeps only in case it is needed: the journal, history in memory, and the backlogs of links.
 //!
 //! Invariant: the journal yields first, then history, and the backlogs last. The journal keeps a share, because a store
-//! fills any space that it gets. The indexes of a replay cannot yield, so they are subtracted first.
+//! fills any space that it gets. The indexes of a replay cannot be evicted, so they are subtracted first.
 
 const MIB: u64 = 1 << 20;
 /// The budget is one in this many of the bytes that are left. The rest is for bursts, and for the application's next
@@ -13,9 +13,9 @@ const RESERVE_BYTES_MAX: u64 = 256 * MIB;
 const WHOLE_SHARE: u64 = 50;
 /// History leaves one in this many bytes to a journal that needs them.
 const JOURNAL_SHARE: u64 = 3;
-/// The rooms' caches get one in this many of the history's bytes, and so do their records.
+/// The rooms' caches get the history's bytes divided by this, and so do their records.
 const CACHE_SHARE: u64 = 4;
-/// Under `limits.memory_bytes`, the indexes of a replay get one in this many bytes, and so does the rest of its history.
+/// The indexes of a replay get `limits.memory_bytes` divided by this, and so does the rest of its history.
 const CONFIGURED_SHARE: u64 = 4;
 const JOURNAL_BYTES_MIN: u64 = MIB;
 /// Enough for a few messages of the default maximum size.
@@ -87,7 +87,8 @@ impl Shares {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Storing {
     All,
-    /// A new room takes several times the memory of an event, and the older rooms would otherwise replay stale events.
+    /// Only those of rooms that it has already, which would otherwise replay stale events. A new room takes several
+    /// times the memory of an event.
     KnownRooms,
     Nothing,
 }
@@ -95,8 +96,8 @@ pub(crate) enum Storing {
 impl Storing {
     pub(crate) const ALL: [Storing; 3] = [Storing::All, Storing::KnownRooms, Storing::Nothing];
 
-    /// The decision for indexes of `held` bytes, if everything but the users of the budget leaves `left`. They may also
-    /// take a part of the reserve, because what is not stored is lost for good.
+    /// Decides for indexes of `held` bytes. `left` is the memory that all else leaves for the budget and its reserve.
+    /// The indexes may also take a part of that reserve, because an event that is not stored is lost.
     pub(crate) fn of(held: u64, whole: u64, left: u64) -> Storing {
         let budget = budget(whole, left);
         let step = left.saturating_sub(budget) / 4;

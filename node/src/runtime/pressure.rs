@@ -81,7 +81,7 @@ pub(crate) struct Shortage {
     pub(crate) queue_bytes_max: Option<u64>,
     /// A public address that has most of the connections gets no new session.
     pub(crate) is_severe: bool,
-    /// More HTTP connections than this would take the last of the memory. Only then does such an address lose open requests.
+    /// The number of HTTP connections that would use up the memory. Only then does such an address lose requests.
     pub(crate) http_connections_max: Option<usize>,
 }
 
@@ -102,7 +102,7 @@ impl Shortage {
         // A container that swaps has nothing available, whatever the node does.
         let least = limit / 100;
         let holds_much = growth.max(http_bytes) > least.max(available / 4);
-        // An eighth of the node's own memory is reached before the first level, which affects all clients.
+        // An eighth of the node's own memory makes this limit apply before the first level, which affects all clients.
         let reserve = ((limit / 25).max(holding.resident / 8) + connections * SOCKET_BYTES).min(limit / 100 * 15);
         let http_bytes_max = (http_bytes + available).saturating_sub(reserve).max(least);
         Shortage {

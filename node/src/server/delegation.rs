@@ -63,7 +63,8 @@ impl Delegation {
         }
     }
 
-    /// Whether a worker's verdict covers these decisions. A handshake may have waited for a worker without an HTTP server.
+    /// Whether these decisions can still be left to the application. While the handshake has waited, a worker without
+    /// an HTTP server may have linked.
     pub(super) fn still_holds(self, node: &NodeState) -> bool {
         !(self.cors || self.other_path) || all_workers_replay(node)
     }

@@ -97,7 +97,7 @@ impl Tls {
 struct Certificates(Vec<WatchedPair>);
 
 impl Certificates {
-    /// The acceptor resumes no session of an earlier one.
+    /// Creates an acceptor that resumes no TLS session of an earlier one.
     fn new_acceptor(self: &Arc<Self>, issues_tickets: bool) -> Result<TlsAcceptor, String> {
         acceptor(self.clone(), issues_tickets.then(|| Arc::new(Tickets::default()) as Arc<dyn ProducesTickets>))
     }

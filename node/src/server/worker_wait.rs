@@ -1,6 +1,7 @@
 //! The wait of a handshake until a worker can take it, at the pace of `worker::pacing`.
 //!
-//! Invariant: the handshakes of a crowd end at different times, also if they fail, so that their clients stay apart.
+//! Invariant: the handshakes of a burst end at different times, even if they fail, so that their retries are spread
+//! out.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use crate::{
 const LINK_WAIT: Duration = Duration::from_secs(4);
 /// How long a handshake waits for a worker that is ready, except in a restart, or for `workers.connect_rate`.
 const WORKER_WAIT: Duration = Duration::from_secs(10);
-/// How long one of a crowd waits in a restart. Its next retry is within the 20 s that the JavaScript client allows.
+/// How long a handshake of a burst waits in a restart. Its next retry is within the JavaScript client's 20 s timeout.
 const CROWD_WAIT: Duration = Duration::from_secs(14);
 /// The most handshakes that wait on a node.
 const WAITING_MAX: u64 = 10_000;
@@ -82,7 +83,7 @@ pub(super) async fn until_offered<T>(
         let turn = take_turn(node, arrival, &waiting).await?;
         let now = clock::now();
         let (is_retry, has_allowance) = (retries.next() <= now, pacing.allows_early(now));
-        // The retries of a crowd load the application as on a stock server, and early handshakes would add to that.
+        // A burst's retries load the application as on a stock server, and early handshakes would add to that.
         let is_early = !waiting.has_met_crowd() && has_allowance;
         let is_last = until <= now && (is_retry || !is_in_crowd);
         if is_last || (!awaits_processes(node, now) && (turn.is_some() || is_retry || is_early)) {
@@ -162,7 +163,8 @@ impl Waiting<'_> {
         Waiting { count, ahead: count.inc().unsigned_abs(), peak: 0 }
     }
 
-    /// Stays true while the crowd shrinks, so that its last handshakes do not enter together.
+    /// Whether more than `EARLY_BURST` handshakes have waited at once during this wait. It stays true while their
+    /// number falls, so that the last ones do not enter together.
     fn has_met_crowd(&mut self) -> bool {
         self.peak = self.peak.max(self.count.get().unsigned_abs());
         self.peak > EARLY_BURST

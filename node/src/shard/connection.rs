@@ -132,7 +132,8 @@ enum CloseFrames {
     Handled,
     /// The handshake is that of a client that ignores them.
     Ignored,
-    /// The handshake does not show it. The .NET client, which ignores them, opens its WebSocket with a bare request.
+    /// The handshake does not identify the client. The .NET client, which ignores them, opens its WebSocket with
+    /// neither a user agent nor extensions (`is_bare`).
     Unknown { is_bare: bool },
 }
 

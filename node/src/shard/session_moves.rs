@@ -20,13 +20,14 @@ use crate::{formats::maps::OwnMap, metrics::RelayCause, state::move_policy::Move
 
 /// How long the other node may take to repeat a handshake.
 pub(crate) const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A session's first request follows its handshake after one round trip, and a WebSocket with TLS needs three.
+/// How long requests are held for the WebSocket, in round trips. A session's first request follows its handshake after
+/// one, and a WebSocket with TLS needs three.
 const HOLD_ROUND_TRIPS: u32 = 4;
 const HOLD_MIN: Duration = Duration::from_millis(300);
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// How long the table keeps a handshake, and then the reason why its session stays.
 const KEEP_FOR: Duration = Duration::from_secs(10);
-/// A poll, a POST and an upgrade can wait together.
+/// The most requests that are held for one session: a poll, a POST and an upgrade.
 const HELD_MAX: usize = 3;
 /// The most bytes of handshakes that a shard keeps.
 const HANDSHAKE_BYTES_MAX: usize = 8 << 20;
@@ -55,8 +56,8 @@ pub(crate) struct Movable {
     pub(crate) handshake: Bytes,
     /// Whether the client opens its WebSocket without waiting for the replies to its first requests.
     pub(crate) upgrades_at_once: bool,
-    /// Whether the application may have the user in this instance's memory. Behind a balancer that is sticky for polls,
-    /// a stock server would serve that client here, so it moves only if polls cross nodes.
+    /// Whether the application may have the user in this instance's memory. Behind a balancer with sticky polls, a
+    /// stock server would serve that client here. So the session moves only if polls reach other nodes too.
     pub(crate) may_rely_on_instance: bool,
     /// The session must have its final node within this time.
     pub(crate) time_limit: Duration,

@@ -14,7 +14,7 @@
 //! | `sockets/` | Admission, rooms, late joins and closing |
 //! | `recovery/` | Gives a client that has reconnected its session |
 //! | `moves/` | Moves connections between workers |
-//! | `memberships` | Counts the memberships for the verdict of a deploy |
+//! | `memberships` | Counts the room memberships, so that a deploy can detect lost rooms |
 //! | `admit` | Handles a worker's `ADMIT` |
 //! | `uplink` | Passes a client's packets to its worker |
 //! | `executor` | Applies one operation of a worker |

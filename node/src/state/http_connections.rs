@@ -35,13 +35,13 @@ const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
 const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
 
-/// What a step may close besides the connections that have long been unused, and those that a public crowd
-/// has not used for a second. A public crowd may be a proxy.
+/// Which further connections a step may close. It may always close those that have long been unused, and those that are
+/// idle for a second and come from a public address with many idle connections. Such an address may be a proxy.
 #[derive(Clone, Copy)]
 pub(super) struct Reach {
     /// Idle connections that may belong to a balancer's pool.
     pub(super) pools: bool,
-    /// All idle connections of a public crowd, and then the open requests of a dominant address.
+    /// All idle connections of such a public address, and then the open requests of one that has most connections.
     pub(super) requests: bool,
 }
 
@@ -106,7 +106,8 @@ impl HttpConnection {
         }
     }
 
-    /// Whether this is the first time. Until its task has run, a connection can be chosen again, which spares another one.
+    /// Marks the connection as shed, and returns whether it was not yet. Until its task has run, a step can choose it
+    /// again, which spares another one.
     fn mark_shed(&self) -> bool {
         !self.is_shed.swap(true, Ordering::Relaxed)
     }

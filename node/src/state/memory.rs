@@ -166,7 +166,8 @@ impl Sampler {
         Some(held.divide(budget))
     }
 
-    /// Memory that could be shed does not count here, because the index never gives anything back.
+    /// Decides which new events the store takes. Memory that shedding could free does not count as available, because
+    /// the index cannot be evicted.
     fn storing(&self, held: Shares, most: Shares) -> Storing {
         match self.shared {
             Some(SharedMemory { limit, available }) => {

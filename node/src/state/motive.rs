@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Motive {
     /// New nodes have left the connections uneven.
     Uneven,
-    /// Packets have long waited for more than a second.
+    /// The workers' queueing delay has long been above a second.
     Wait,
-    /// Their wait keeps growing beyond the ping timeout.
+    /// The queueing delay keeps growing beyond the ping timeout.
     Backlog,
-    /// A move for one of those has sent a node more clients than it can serve.
+    /// A rebalance for `Wait` or `Backlog` has sent a node more clients than it can serve.
     Overshoot,
 }
 

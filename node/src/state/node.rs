@@ -172,7 +172,7 @@ impl NodeState {
         self.pressure.is_exhausted_by(self.open_http_connections())
     }
 
-    /// Makes room, because memory is short. Open requests are the last to go: a poll's session ends with it.
+    /// Closes HTTP connections to free memory. Open requests go last, because aborting a poll ends its session.
     pub(crate) fn free_memory(&self, now: Instant) {
         let reach = Reach { pools: self.pressure.level() > Level::Calm, requests: self.is_memory_exhausted() };
         self.shed_http(RejectReason::Memory, reach, now);

@@ -32,7 +32,7 @@ const FILE: &str = "peers.json";
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     knowledge: Knowledge,
-    /// The peers that may outlast this process.
+    /// The peers that may keep running after this process has ended.
     running: BTreeSet<u16>,
 }
 
@@ -40,7 +40,7 @@ struct Record {
 #[derive(Debug)]
 pub(crate) struct Withheld {
     knowledge: Mutex<Knowledge>,
-    /// Events from before this time are withheld. It outlasts a doubt until [`Withheld::lift`].
+    /// Events from before this time are withheld. It stays set until [`Withheld::lift`], even if the doubt has ended.
     before_ms: AtomicU64,
     file: Option<PathBuf>,
     saved: Mutex<Option<Record>>,
@@ -98,7 +98,7 @@ impl Withheld {
         self.request.notified().await;
     }
 
-    /// Ends the doubt, although no node can tell whether the events were erased.
+    /// Stops assuming that an erasure was missed, although no node can tell whether one was.
     pub(crate) fn dismiss_doubt(&self) {
         self.knowledge.lock().dismiss_doubt();
     }

@@ -14,7 +14,7 @@ const DAY_MS: u64 = 86_400_000;
 /// How far a search around a time looks in each direction by default.
 const AROUND_MS: u64 = 5 * 60_000;
 
-/// Its times are Unix milliseconds, and both ends belong to it.
+/// The period of a search, in Unix milliseconds. Both ends are inclusive.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Period {
     since: u64,

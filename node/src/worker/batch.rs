@@ -64,9 +64,10 @@ pub(crate) enum WorkerMessage {
     Undelivered(Arc<Addressees>),
     /// The node has compared its removals with those of its peers.
     Checked,
-    /// The last event for this log of a value may never be stored.
+    /// Requests a check of this log of a retained event, because the newest event may never be stored in it.
     CheckValue(RoomKey),
-    /// Later operations are about to overtake these removals, or unknown ones. The link is that of their sender.
+    /// These removals are late, and later operations are about to overtake them. The link is that of their sender. The
+    /// list is `None` if the node could not fetch it.
     Overdue(Option<LinkId>, Option<Arc<[Arc<Bulk>]>>),
 }
 
@@ -119,7 +120,7 @@ pub(crate) enum Input {
         publish: Arc<Publish>,
         share: Share,
     },
-    /// Stores or removes a value.
+    /// Stores or removes a retained event.
     Value {
         write: Write,
         request: Option<(u32, Share)>,

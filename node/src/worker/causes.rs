@@ -1,4 +1,5 @@
-//! Keeps an operation behind its *causes*, which are the operations that its own node had passed on before it.
+//! Causal order: delays an operation until this node has its *causes*, which are the operations that the sender's own
+//! node had already delivered.
 //!
 //! A node puts a [`Stamp`] before the operations of its workers and emitters. A node that lacks one of the stamp's
 //! positions pauses that link. The shards thus receive causes before their effects, and need not know about stamps.
@@ -6,9 +7,9 @@
 //! | Module | Job |
 //! |---|---|
 //! | `table` | The positions of all senders, and which of them a link must wait for |
-//! | `allowance` | How long one instance's late operations may delay the others |
+//! | `allowance` | How long one instance's late operations may delay the others, before no link waits for them |
 //! | `backlog` | Lets the other instances' operations go first after a stall |
-//! | `removals` | The causes that no timeout may skip. `links::removals` waits for those |
+//! | `removals` | Bulk joins, leaves and disconnects, which no timeout may skip. `links::removals` waits for those |
 //!
 //! Invariants:
 //! - An operation is stamped before any node counts it as seen, so the stamps form no cycle.
@@ -38,20 +39,21 @@ use crate::{
     },
 };
 
-/// How often a paused link charges the senders that it waits for.
+/// How often a paused link adds its waiting time to the allowances of the late senders.
 const TICK: Duration = Duration::from_millis(10);
-/// The most that one tick counts, so that a pause of this node blames no sender.
+/// The most waiting time that one tick counts, so that a stall of this node does not count against a sender.
 const CHARGE_MAX: Duration = Duration::from_millis(30);
-/// A link may fall this far behind without a charge, because a healthy sender holds some frames.
+/// A link may wait this long before the time counts against a sender, because healthy senders delay some frames.
 const FREE_LAG: Duration = Duration::from_millis(10);
-/// The longest wait at one stamp. Only a sender whose link is busy can cause it.
+/// The longest wait at one stamp. Only a sender whose link is busy reaches it, because its allowance is not charged.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// A removal is overdue when the link that waits for it is this far behind, and its own link has been quiet for that long.
+/// A removal is overdue when the waiting link has fallen `REMOVAL_LAG_MAX` behind, and the link of the removal's sender
+/// has had no input for `REMOVAL_QUIET`.
 const REMOVAL_LAG_MAX: Duration = Duration::from_millis(250);
 const REMOVAL_QUIET: Duration = Duration::from_millis(20);
 /// The longest wait for a removal whose link is busy.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(5);
-/// No notification follows when the shards have applied a removal.
+/// How often a link checks whether the shards have applied a removal, because they send no notification.
 const APPLIED_POLL: Duration = Duration::from_millis(1);
 
 /// The `source` of a sender, and the position of one of its operations for all nodes.
@@ -59,7 +61,7 @@ pub(crate) type Cause = (u64, u64);
 /// The causes that are new since the previous stamp on the same link.
 pub(crate) type Stamp = Vec<Cause>;
 
-/// Marks what an earlier stamp has covered.
+/// A version of the table of senders. The next stamp lists only the positions that have changed since.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Version(u64);
 
@@ -67,27 +69,27 @@ pub(crate) struct Version(u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Standing {
     pub(crate) has_linked: bool,
-    /// The shards have been sent the operations up to this position.
+    /// The position of the last operation that the shards have been sent.
     pub(crate) passed: u64,
-    /// No removal up to this position is outstanding.
+    /// All removals up to this position have been applied, or the node has stopped waiting for them.
     pub(crate) reached: u64,
     /// For how long its link has had no input.
     quiet: Duration,
 }
 
-/// What this node has of each sender. All threads share it.
+/// This node's positions in the operations of each sender. All threads share it.
 #[derive(Debug, Default)]
 pub(crate) struct Causes(Mutex<Table>);
 
 impl Causes {
-    /// Adds a link whose operations follow `position`. They are `stamped` if a carrier or a feed has sent them.
+    /// Adds a link whose operations follow `position`. `is_stamped` means that a node has forwarded them, with stamps.
     pub(crate) fn link(&self, source: u64, position: u64, is_stamped: bool) -> Sender<'_> {
         self.0.lock().link(source, position, clock::now());
         let (collected, passed, lag) = (position, position, Duration::ZERO);
         Sender { causes: self, source, is_stamped, collected, passed, is_busy: false, lag }
     }
 
-    /// Records that a client of this node can know a sender's operations up to `position`.
+    /// Records that a client of this node may have received a sender's operations up to `position`.
     pub(crate) fn note_seen(&self, source: u64, position: u64) {
         self.0.lock().note_seen(source, position, clock::now());
     }
@@ -102,7 +104,8 @@ impl Causes {
         self.0.lock().backlog_mut().note_stall(clock::now());
     }
 
-    /// Completes when this node's own worker may go on. After a stall, the other instances' backlog comes first.
+    /// Completes when this node's own worker may continue. After a stall, it waits until the links of the other
+    /// instances have processed their backlog.
     pub(crate) async fn backlog_passed(&self) {
         let Some(until) = self.0.lock().backlog_mut().precedes_until(clock::now()) else { return };
         while clock::now() < until && self.0.lock().backlog_mut().precedes_until(clock::now()).is_some() {
@@ -118,7 +121,7 @@ impl Causes {
         self.0.lock().removals_mut().stamp(own, clock::now())
     }
 
-    /// `None` if the node knows too many senders to wait for another.
+    /// How far this node is in a sender's operations. `None` if the sender is unknown and the table is full.
     pub(crate) fn standing(&self, source: u64) -> Option<Standing> {
         self.0.lock().standing(source, clock::now())
     }
@@ -133,7 +136,7 @@ impl Causes {
         self.0.lock().settle(upto, clock::now());
     }
 
-    /// Records removals that later operations will precede. Returns false if the sender has too many of those.
+    /// Records late removals that later operations are about to overtake. Returns false if the sender has too many.
     pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
         self.0.lock().overtake(source, bulks)
     }
@@ -143,7 +146,7 @@ impl Causes {
         self.0.lock().affected_by(own, later)
     }
 
-    /// Completes when a removal has taken effect, or has been settled.
+    /// Completes when a removal has taken effect, or [`Causes::settle`] has ended the wait for it.
     pub(crate) async fn reached(&self, (source, position): Cause) {
         loop {
             let (standing, advanced) = {
@@ -162,7 +165,7 @@ impl Causes {
     pub(crate) async fn overdue(&self, source: u64, lag: &mut Duration) {
         let mut length = Duration::ZERO;
         while let Some(Standing { passed, reached, quiet, .. }) = self.standing(source) {
-            // A sender that still lacks a settled removal gets no second wait.
+            // `reached > passed`: an earlier removal has timed out and is still missing, so do not wait again.
             if length >= REMOVAL_WAIT_MAX || (quiet >= REMOVAL_QUIET && (*lag >= REMOVAL_LAG_MAX || reached > passed)) {
                 return;
             }
@@ -179,13 +182,13 @@ impl Causes {
 pub(crate) struct Sender<'a> {
     causes: &'a Causes,
     source: u64,
-    /// Whether stamps may name its operations. Those on a socket can arrive before their own node has stamped them.
+    /// Whether stamps may name its operations. Those on a direct TCP link can arrive before their node has seen them.
     is_stamped: bool,
-    /// The positions of the last operations for all nodes that were read, and that the shards have been sent.
+    /// The position of the last operation for all nodes that the link has read, and of the last one sent to the shards.
     collected: u64,
     passed: u64,
     is_busy: bool,
-    /// How long the link has waited since it last had all its input.
+    /// How long the link has waited for causes since it last had no unread input.
     lag: Duration,
 }
 
@@ -210,7 +213,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Records that the link has read all that has arrived. Until then its waits add up, however short each is.
+    /// Resets `lag`, because the link has read all its input. Until then even short waits add up.
     pub(crate) fn note_drained(&mut self) {
         self.lag = Duration::ZERO;
     }
@@ -229,7 +232,7 @@ impl Sender<'_> {
         self.collected = self.collected.max(position);
     }
 
-    /// Must precede a flush, after which a client can react at once.
+    /// Lets stamps name the collected operations. Must precede a flush, because a client can react to them at once.
     pub(crate) fn begin_flush(&self) {
         if self.is_stamped && self.collected > self.passed {
             self.causes.note_seen(self.source, self.collected);
@@ -252,7 +255,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Completes when the shards have been sent these causes, or their senders are excused.
+    /// Completes when the shards have been sent these causes, or their senders are so late that they become exempt.
     pub(crate) async fn wait_for(&mut self, mut stamp: Stamp, metrics: &Metrics) {
         metrics.worker_cause_waits.inc();
         let (mut length, mut tick) = (Duration::ZERO, pin!(next_tick(TICK)));
@@ -280,7 +283,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Charges the `late` senders for a wait that ends now. Returns those whose allowance is used up.
+    /// Adds a wait that ends now to the allowances of the `late` senders. Returns those whose allowance is used up.
     fn charge(&mut self, mut late: Vec<u64>, waited: Duration) -> Vec<u64> {
         let free = FREE_LAG.checked_sub(self.lag);
         self.lag += waited;

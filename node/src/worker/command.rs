@@ -40,9 +40,9 @@ pub(crate) enum Command {
     },
     Bulk(Bulk),
     Publish(Publish),
-    /// A `RETAIN` that makes a broadcast the value of its rooms. It delivers nothing.
+    /// A `RETAIN` that stores a broadcast as the retained event of its rooms. It delivers nothing.
     StoreValue(Broadcast),
-    /// A `RETAIN` that removes the values of a broadcast's rooms.
+    /// A `RETAIN` that removes the retained event of that name from a broadcast's rooms.
     RemoveValue(Broadcast),
     Read {
         request: u32,
@@ -194,7 +194,7 @@ pub(crate) struct Hello {
     /// Whether this node supervises the worker.
     #[serde(skip)]
     pub(crate) is_own: bool,
-    /// The node has made this link for the operations of emitters or of an absent worker. Nobody reads its output.
+    /// The node has created this link for the operations of emitters or of an absent worker. Its output is unused.
     #[serde(skip)]
     pub(crate) is_unlisted: bool,
     /// The boot id of its kernel.
@@ -212,7 +212,7 @@ pub(crate) struct Hello {
     pub(crate) removals: bool,
     /// The worker confirms each `JOINED` and `LEFT` with `SEEN`.
     pub(crate) seen: bool,
-    /// The frames for the worker's sockets have the types of rooms.
+    /// The room names in the frames for the worker's sockets include their type: number or string.
     pub(crate) types: bool,
     /// The worker replies to `PROBE`. The node refuses any other, because its package is older than 0.7.0.
     pub(crate) probes: bool,
@@ -305,7 +305,7 @@ impl Hello {
 /// A command for one connection.
 #[derive(Debug)]
 pub(crate) enum Action {
-    // With `rooms`, the packet is a broadcast to those that the worker has kept until the socket's admission.
+    // If `rooms` is not empty, the packet is a broadcast to them, which the worker has kept until the admission.
     Write { volatile: bool, packet: Packet, rooms: Vec<ByteString> },
     Admit(Admit),
     Membership { namespace: ByteString, change: Change },
@@ -353,7 +353,7 @@ impl Action {
 #[derive(Debug)]
 pub(crate) struct Admit {
     pub(crate) namespace: ByteString,
-    /// A worker of 0.7.0 has restored a session from its own memory, as it does only beside a peer of 0.1.0.
+    /// The worker has restored the session from its own memory. Only 0.7.0 does that, beside a worker of 0.1.0.
     pub(crate) is_from_memory: bool,
     /// The cluster holds the socket's session.
     pub(crate) session: bool,
@@ -415,7 +415,7 @@ impl Bulk {
         if let BulkAction::Membership(change) = &self.action { change.rooms() } else { &[] }
     }
 
-    /// Whether it names no rooms to change. A worker thus tells all nodes that it has changed one of its own sockets.
+    /// Whether it joins or leaves no rooms. A worker thus notifies all nodes that it has changed one of its sockets.
     pub(crate) fn is_notice(&self) -> bool {
         matches!(&self.action, BulkAction::Membership(change) if change.rooms().is_empty())
     }

@@ -87,7 +87,7 @@ impl Continuity {
         self.position_of(sender).is_some_and(|reached| reached > position)
     }
 
-    /// How far a sender without a link has been received or repaired.
+    /// The position up to which this node has the operations of a sender without a link, directly or from a peer.
     pub(crate) fn position_of(&self, sender: &str) -> Option<u64> {
         self.absent.get(sender).map(|absent| absent.reached.position())
     }

@@ -212,7 +212,8 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
     })
 }
 
-/// A worker's stamp begins with a pair of zeros. A node of 0.7.0 takes it for one of a carrier, and skips that pair.
+/// Decodes a stamp. A worker's stamp names removals, and begins with a pair of zeros. A node of 0.7.0 skips that pair,
+/// and treats the rest as ordinary causes.
 fn stamp(fields: &mut Fields) -> Result<Command, FieldError> {
     let causes = fields.list(|it| Ok((it.source()?, it.u64()?)))?;
     Ok(if let [(0, 0), removals @ ..] = &causes[..] {

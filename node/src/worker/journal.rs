@@ -135,8 +135,8 @@ impl Journal {
         self.heads.advance(source, position);
     }
 
-    /// The time for a numbered entry. It rises within a microsecond too, because a recovery merges the workers'
-    /// entries by time, and an effect must follow its cause. It follows a clock that was set back.
+    /// The time for a numbered entry. Each call returns a later one, even within a microsecond, because a recovery
+    /// merges the workers' entries by time. It goes back only if the clock was set back by more than `LEAD_MAX_US`.
     pub(crate) fn next_time(&self, now_us: u64) -> u64 {
         let next = |last: u64| if (now_us..now_us + LEAD_MAX_US).contains(&last) { last + 1 } else { now_us };
         self.last_us.try_update(Relaxed, Relaxed, |last| Some(next(last))).map_or(now_us, next)

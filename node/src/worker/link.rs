@@ -293,7 +293,7 @@ impl Link {
         &self.wait
     }
 
-    /// Whether the node measures the wait. For a carried link, the worker's own node does that.
+    /// Whether this node sends `PROBE` to measure the queueing delay. For a carried link, the worker's own node does.
     pub(crate) fn is_probed(&self) -> bool {
         self.hello.carrier.is_none()
     }
@@ -330,7 +330,7 @@ impl Link {
     }
 
     /// Whether a key of `workers.route_by` stays with this worker, although it hashes to another. Adding a worker then
-    /// costs no client anything. A standby gives its keys up to any other worker.
+    /// moves no client. A standby gives its keys up to any other worker.
     pub(crate) fn keeps_keys(&self) -> bool {
         self.takes_clients() && !self.hello.standby
     }
@@ -360,7 +360,7 @@ impl Link {
         !self.has_ended() && self.is_serving() && !self.is_starting() && !self.is_replaced()
     }
 
-    /// Whether the worker decides about clients now. If it lingers, those may be only the clients of its open keys.
+    /// Whether the worker accepts handshakes now. If it lingers, it may get only those with a key that it already has.
     pub(crate) fn takes_clients(&self) -> bool {
         self.is_open() && self.is_serving() && !self.is_starting()
     }

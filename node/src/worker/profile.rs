@@ -34,7 +34,7 @@ pub(crate) struct Profile {
     replays: bool,
     /// It has a listener for `connection_error`.
     connection_errors: bool,
-    /// It keeps its connections and its open keys, and wants no others.
+    /// It lingers: it keeps its connections and its keys of `workers.route_by`, and takes no new ones.
     lingers: bool,
     peer_token: Option<PeerToken>,
     /// Its process handles the stop signal, and has not begun to close the worker.
@@ -164,7 +164,7 @@ impl Facts {
         })
     }
 
-    /// Whether a worker has the nodes' path, and so outranks those that linked before it.
+    /// Whether a worker has the nodes' Socket.IO path, and so takes precedence over those that linked before it.
     pub(crate) fn has_path(&self, profile: &Profile, node_path: &str) -> bool {
         self.path_of(profile) == Some(trim(node_path))
     }

@@ -1,4 +1,4 @@
-//! Which names of `replay.retain` have values, and since when.
+//! Which event names of `replay.retain` have *values*, that is stored newest events, and since when.
 //!
 //! A name is *active* while every node of the cluster retains it. At other times its events are not stored, so the values
 //! from before would be stale. Each name therefore has a *floor*: the time from which it has been active without a break.
@@ -20,7 +20,7 @@ use crate::{config::Replay, files::durable, formats::head::Head};
 const FILE: &str = "retained.json";
 /// The floor of a name that is not active.
 const INACTIVE: u64 = u64::MAX;
-/// A floor this recent is later than every value that a write has given up on.
+/// A floor that is less than this old is not raised again: it already excludes the value that could not be removed.
 const RAISE_MS: u64 = 10_000;
 
 /// The floor of each name, in Unix milliseconds.
@@ -36,7 +36,7 @@ pub(crate) struct RetainedNames {
 }
 
 impl RetainedNames {
-    /// Takes the floors of the previous start from `dir`, the folder of a store on disk.
+    /// Loads the floors of the previous start from `dir`, the folder of a store on disk.
     pub(crate) fn open(&self, config: &Replay, dir: Option<&Path>, now_ms: u64) {
         let mut file = self.file.lock();
         *file = dir.map(|dir| dir.join(FILE));
@@ -47,7 +47,7 @@ impl RetainedNames {
         self.replace(floors, file.as_deref());
     }
 
-    /// Takes the [`RetainedNames::advertised`] of each other node.
+    /// Updates the floors from the [`RetainedNames::advertised`] of each other node.
     pub(crate) fn note_peers<'a>(
         &self,
         config: &Replay,
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_a_peer_has_lacked_has_no_earlier_values_on_any_later_node() {
+    fn values_from_before_a_peer_lacked_the_name_are_invalid_also_on_nodes_that_join_later() {
         let ([first, later], config) = (<[RetainedNames; 2]>::default(), config(&["score"]));
         [&first, &later].into_iter().for_each(|names| names.open(&config, None, 5));
         first.note_peers(&config, &[later.advertised(&config)].iter(), 6);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_without_a_name_ends_its_values_and_other_starts_keep_them() {
+    fn values_survive_a_restart_unless_a_start_in_between_did_not_retain_their_name() {
         let dir = tempfile::tempdir().unwrap();
         let start = |retained: &[&str], now_ms| {
             let names = RetainedNames::default();

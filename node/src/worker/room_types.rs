@@ -1,7 +1,8 @@
-//! The rooms 7 and "7" of a Node.js worker, which have one name, one history and one member list on the nodes.
+//! Distinguishes the rooms 7 and "7" of a Node.js worker. On the nodes they share a name, a history and a member list.
 //!
-//! A membership and an operation each have a type or none. One without a type, as from the HTTP API, matches both. A
-//! member with a type is also in a hidden room, its *mark*, so that sessions and recoveries need no other state for it.
+//! A membership and an operation each have a type, number or text, or none. One without a type, as from the HTTP API,
+//! matches both. A member with a type is also in a hidden room, its *mark*, so that sessions and recoveries need no
+//! other state for it.
 //!
 //! Invariant: a socket has at most one mark for a name, and only while it is in the room of that name.
 
@@ -10,15 +11,15 @@ use std::{borrow::Cow, collections::BTreeMap, iter::repeat};
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-/// The beginnings of marks. They have the form of the mesh's tags, so a node of 0.7.0 ignores one among the exceptions of a
-/// stored message. They must not change, because they are stored.
+/// The prefixes of marks. They have the form of the mesh's tags, so a node of 0.7.0 ignores one among the excepted
+/// rooms of a stored message. They must not change, because they are stored.
 const ONLY_NUMBER: &str = "\0N.";
 const ONLY_TEXT: &str = "\0T.";
 const BOTH: &str = "\0B.";
-/// The beginnings of a name with a type, in the frames for one socket.
+/// The prefixes that give a room name a type, in the frames for one socket.
 const AS_NUMBER: &str = "\0type n ";
 const AS_TEXT: &str = "\0type t ";
-/// The beginning of the last exception of a target, if that holds its [`Types`].
+/// The prefix of an additional last entry in a target's `except`, which holds its [`Types`].
 const TRAILER: &str = "\0types ";
 /// The flags that replace the trailers `n` and `t`. A node of 0.7.0 stores no event with a trailer for a replay.
 const NUMBER_FLAG: u8 = 32;
@@ -37,7 +38,7 @@ impl RoomType {
         [if self == RoomType::Number { ONLY_TEXT } else { ONLY_NUMBER }, room].concat()
     }
 
-    /// Whether this exception shows that a stored message is for the other type.
+    /// Whether this excepted room shows that a stored message is for the other type.
     pub(crate) fn is_excepted_by(self, name: &str) -> bool {
         name.starts_with(if self == RoomType::Number { ONLY_NUMBER } else { ONLY_TEXT })
     }
@@ -47,12 +48,12 @@ pub(crate) fn is_mark(name: &str) -> bool {
     name.starts_with('\0') && [ONLY_NUMBER, ONLY_TEXT, BOTH].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Whether JavaScript may have a number with this text. The type of any other room is ignored.
+/// Whether a JavaScript number could have this text. The type of any other room is ignored.
 fn may_be_number(name: &str) -> bool {
     matches!(name.as_bytes().first(), Some(b'0'..=b'9' | b'-')) || matches!(name, "Infinity" | "NaN")
 }
 
-/// Splits a name from the frames for one socket.
+/// Splits a room name from the frames for one socket into the plain name and its type.
 pub(crate) fn parse_name(name: &str) -> (&str, Option<RoomType>) {
     let typed = |prefix, kind| Some((name.strip_prefix(prefix).filter(|rest| may_be_number(rest))?, Some(kind)));
     typed(AS_NUMBER, RoomType::Number).or_else(|| typed(AS_TEXT, RoomType::Text)).unwrap_or((name, None))
@@ -70,18 +71,18 @@ pub(crate) struct Step {
     pub(crate) kind: Option<RoomType>,
 }
 
-/// How a socket is in the room of a name.
+/// Whether a socket is in the room of a name, and with which type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Member {
     No,
-    /// It stays without a type until it leaves, which a leave of either type makes it do.
+    /// It has joined without a type. A leave of either type removes it.
     Untyped,
     Only(RoomType),
     Both,
 }
 
 impl Member {
-    /// `is_in` has the socket's rooms, with its marks.
+    /// The socket's membership in the room `name`. `is_in` tests whether it is in a room or has a mark.
     pub(crate) fn of(name: &str, is_in: impl Fn(&str) -> bool) -> Member {
         if !is_in(name) {
             return Member::No;

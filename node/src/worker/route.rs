@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::route_by::RouteBy;
 
-/// So many first handshakes without a key suggest a wrong name. A single one may come from a lobby.
+/// The node warns of a wrong name if this many first handshakes have no key. A single one may come from a lobby page.
 const MISSES_TO_WARN: u8 = 3;
 
 /// The hash of the value that `workers.route_by` names.
@@ -29,7 +29,7 @@ impl RouteKey {
         NonZeroU64::new(u64::from_str_radix(text, 16).ok()?).map(RouteKey)
     }
 
-    /// Returns `None` if the handshake has no such value. A name that it lacks also matches in lower case.
+    /// The key of a handshake, if it has one. If it lacks the configured name, that name in lower case also matches.
     pub(crate) fn of_request<B>(by: &RouteBy, request: &Request<B>) -> Option<RouteKey> {
         match by {
             RouteBy::Query(name) => {

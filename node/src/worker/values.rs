@@ -1,7 +1,8 @@
-//! The values of `replay.retain` as they are stored, and what all threads share about them.
+//! The stored form of the events of `replay.retain`, and what all threads share about them.
 //!
-//! Writes can reach a value's log in any order. Each therefore has a *stamp*, which is the cluster's time at which its
-//! node received the event, and a log keeps its last few writes. The value is the one with the highest stamp.
+//! The newest event of a name in a room is its *value*, and is stored in a hidden room, its *log*. Writes can reach the
+//! log in any order. Each therefore has a *stamp*, which is the cluster's time at which its node received the event,
+//! and a log keeps its last few writes. The value is the one with the highest stamp.
 //!
 //! Invariant: the cluster's time is that of its fastest clock, and never goes back on a node.
 
@@ -23,14 +24,14 @@ use self::seen::Seen;
 use super::PUBLISH_ID_PREFIX;
 use crate::{policy::value_log, runtime::clock};
 
-/// The bytes of a node's writes that are not committed.
+/// The most bytes of a node's writes that are not committed yet.
 pub(crate) const PENDING_BYTES: usize = 16 << 20;
 /// What a write is charged in addition to its event.
 const WRITE_BYTES: usize = 512;
-/// Begins the exception that holds a stamp and an event's key. It has the form of the mesh's tags, so it excepts no
-/// socket on any release. It must not change, because it is stored.
+/// The prefix of the entry in `except` that holds a stamp and an event's key. It has the form of the mesh's tags, so it
+/// excepts no socket on any release. It must not change, because it is stored.
 const TAG: &str = "\0V.";
-/// No write is so late. A lower stamp after this time shows that the clocks were set back.
+/// The longest delay of a write. If one with a lower stamp is stored even later, the clocks were set back.
 const DELAY_MS_MAX: u64 = 60_000;
 
 /// Identifies a worker's or an emitter's broadcast on every node.
@@ -52,7 +53,7 @@ impl EventKey {
     }
 }
 
-/// The place of a write among those of its log.
+/// Orders a write among the others of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) time_us: u64,
@@ -61,7 +62,7 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    /// A write of 0.7.0 has no stamp, and counts as made when its owner stored it.
+    /// The stamp of a stored write. One of 0.7.0 has none, and gets the time at which its owner stored it.
     pub(crate) fn of(frame: &Frame) -> Stamp {
         Stamp::stored_in(frame).unwrap_or_else(|| Stamp {
             time_us: frame.time_ms.saturating_mul(1_000),
@@ -81,7 +82,7 @@ impl Stamp {
     }
 }
 
-/// The write that counts among the last ones of a log, which are given oldest first.
+/// The write that holds the value, among the last writes of a log, which are given oldest first.
 pub(crate) fn newest(frames: &[Arc<Frame>]) -> Option<&Arc<Frame>> {
     frames.iter().reduce(|earlier, later| {
         let stamps = Stamp::stored_in(earlier).zip(Stamp::stored_in(later));
@@ -153,7 +154,7 @@ impl Write {
         self.content = None;
     }
 
-    /// A removal excepts the room itself, so that a node of 0.7.0 sends it to no member.
+    /// The message that stores this write. A removal excepts the room itself, so that 0.7.0 sends it to no member.
     pub(crate) fn message(&self) -> Publish {
         let Content { id, mut except, payload } = self.content.clone().unwrap_or_else(|| Content {
             id: ByteString::new(),
@@ -191,7 +192,7 @@ impl Values {
         next(self.last_us.update(Relaxed, Relaxed, next))
     }
 
-    /// Takes the [`Values::now_us`] that a peer has just sent.
+    /// Advances the cluster's time to the [`Values::now_us`] that a peer has just sent, if that is ahead.
     pub(crate) fn note_peer_time(&self, time_us: u64) {
         self.lead_us.fetch_max(time_us.saturating_sub(clock::wall_us()), Relaxed);
     }

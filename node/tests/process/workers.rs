@@ -242,7 +242,7 @@ fn a_package_older_than_0_7_0_is_refused_with_the_upgrade_step() {
 }
 
 #[test]
-fn a_node_states_what_keeps_a_worker_of_0_7_0_from_downgrading() {
+fn a_node_sends_the_revision_and_the_worker_list_that_a_worker_of_0_7_0_needs() {
     let node = Node::start_with(&WORKER_MODE);
     assert!(Worker::upgraded(&node).1.to_lowercase().contains("\r\nstarling-revision: 7\r\n"));
     let cluster = Worker::greeted(&node, "worker01", WINDOW).expect(CLUSTER);

@@ -99,7 +99,7 @@ fn confirmations_do_not_wait_for_the_interval_and_share_syncs() {
 }
 
 #[test]
-fn a_confirmed_write_survives_a_kill_and_hastens_no_sync() {
+fn a_confirmed_write_survives_a_kill_and_triggers_no_early_sync() {
     let rig = Rig::with(|it| it.commit_interval = NEVER);
     let store = rig.open().store;
     let written = |n| {

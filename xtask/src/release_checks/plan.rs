@@ -17,7 +17,7 @@ pub(super) const STAGES: [Stage; 3] = [
 /// The groups that mostly compile. They use the CPU time that the stages leave.
 pub(super) const BACKGROUND: Stage = &[Lane::Background(&["compat", "plant"])];
 
-/// How much of the longest checks a run has.
+/// Whether the longest checks run in full.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
     /// Upgrades with less load, fewer programs, and the bugs and the model if their files have changed.

@@ -34,7 +34,8 @@ pub(crate) const RESENT_WINDOW: Duration = Duration::from_secs(600);
 /// The replies retained per origin shard. This exceeds the publishes that an origin can have in flight
 /// (`PENDING_MAX`), so every resend gets its reply.
 pub(crate) const RECENT_MAX: usize = 2_048;
-/// Takes the place of the epoch in the row of a refusal. The offset is then a delay, or `OTHER_REFUSAL` plus a code.
+/// Marks the row of a refusal, in the epoch's column. The offset's column then has a retry delay, or `OTHER_REFUSAL`
+/// plus a code.
 const REFUSED: u64 = u64::MAX;
 const OTHER_REFUSAL: u64 = 1 << 32;
 

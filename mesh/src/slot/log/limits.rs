@@ -85,7 +85,7 @@ impl Limits {
         self.retention.as_ref().is_some_and(|retention| retention.syncs(room) && retention.keep(room).size > 0)
     }
 
-    /// The stage of its write for which the acknowledgement of a publish waits. `is_alone` means without a replica.
+    /// The stage that a publish's write must reach before it is acknowledged. `is_alone` means without a replica.
     pub(crate) fn awaited_stage(&self, room: &RoomKey, is_alone: bool) -> Option<WriteStage> {
         if self.syncs(room) {
             return Some(WriteStage::Durable);

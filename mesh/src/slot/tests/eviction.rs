@@ -61,7 +61,7 @@ fn the_replies_to_an_origin_that_has_stopped_publishing_or_departed_are_forgotte
     assert_eq!(entries(&world), 0, "the node has departed");
 }
 
-/// Keeps every room for a day. The records of orders may be evicted.
+/// Keeps every room for a day. Only the records of the rooms of a shop's orders may be evicted.
 #[derive(Debug)]
 struct Orders;
 
@@ -75,7 +75,8 @@ impl Retention for Orders {
     }
 }
 
-/// Three nodes, with 42 rooms in one slot of the first. All but the last have a message, and the first is no order.
+/// Three nodes, and 42 rooms in one slot of the first node. All but the last room have a message, and all but the first
+/// are evictable.
 fn with_orders() -> (World, Vec<RoomKey>) {
     let mut world = World::of(3, &Limits { retention: Some(Arc::new(Orders)), ..Limits::default() });
     let rooms = [vec![room_of(0, 3)], neighbours(&room_of(0, 3), 41)].concat();

@@ -61,7 +61,7 @@ fn positions_before_the_merged_part_stay_valid_and_later_ones_report_a_gap() {
 }
 
 #[test]
-fn a_new_link_gets_the_notices_without_which_a_node_of_0_7_0_downgrades() {
+fn a_new_link_gets_the_notices_that_a_node_of_0_7_0_needs_to_use_all_features() {
     let mut world = cluster();
     world.connect(0, 1);
     let outputs = std::iter::from_fn(|| world.nodes[0].slots.poll_output());

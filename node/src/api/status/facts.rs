@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how long a crash and an exception are reported, in milliseconds.
 const CRASH_MS: u64 = 300_000;
 const EXCEPTION_MS: u64 = 60_000;
-/// The entries of the trace that are read for each of them, and the different ones that are reported.
+/// The most trace entries that are read for crashes or exceptions, and the most different ones that are reported.
 const ENTRIES_MAX: usize = 200;
 const FAULTS_MAX: usize = 3;
 
@@ -48,7 +48,7 @@ pub(crate) struct Facts {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Reply {
     Facts(Box<NodeFacts>),
-    /// It or the queried node is of 0.7.0.
+    /// The peer or the queried node runs 0.7.0, which lacks this request.
     Unsupported,
     Silent,
 }
@@ -105,7 +105,7 @@ impl NodeFacts {
 }
 
 impl Facts {
-    /// The facts that a node of 0.7.0 serves, which has no list of problems.
+    /// Builds the facts from the readiness probe and the reports of a node of 0.7.0, which has no `/api/status`.
     pub(crate) fn of_probe(readiness: Report, cluster: ClusterReport, workers: WorkersReport) -> Facts {
         let (peers_checks, failed): (Vec<_>, _) =
             readiness.checks.into_iter().filter(|check| !check.ok).partition(|check| check.name == "peers");
@@ -139,7 +139,7 @@ pub(super) fn newest(faults: impl Iterator<Item = Fault>) -> Vec<Fault> {
     faults.into_iter().filter(|fault| seen.insert(fault.text.clone())).take(FAULTS_MAX).collect()
 }
 
-/// Both kinds have small rings in the trace, so this takes no time worth a thread.
+/// The recent trace entries of a kind. The trace keeps few crashes and exceptions, so this needs no blocking thread.
 fn recent(node: &NodeState, kind: Kind, period_ms: u64) -> Vec<Entry> {
     let now = clock::wall_ms();
     let since = Moment::Time(now.saturating_sub(period_ms));

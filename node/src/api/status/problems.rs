@@ -135,10 +135,10 @@ fn of_node(facts: &NodeFacts, cluster: &ClusterReport) -> Vec<Problem> {
     let place = if cluster.members.len() > 1 { format!(" (on {node})") } else { String::new() };
     let is_waiting = failed.iter().any(|check| check.name == "joined");
     let of_check = |Check { name, why, .. }: &Check| match (name.as_str(), why) {
-        // The report of its workers has the reason.
+        // `of_links` reports this problem with its reason.
         ("workers", _) => None,
         ("listening", _) if is_waiting => None,
-        // It fails its probe before it announces that to its peers.
+        // A draining node fails its probe before its peers see it as draining.
         ("not_draining", _) => cluster.is_alive(node).then(|| (Kind::NodeDraining, format!("{node} is draining"))),
         ("not_lingering", _) => Some((Kind::NodeLingering, format!("{node} finishes its clients before it stops"))),
         ("store_open", Some(why)) => Some((Kind::StoreClosed, format!("{node} cannot write history: {why}"))),
@@ -215,8 +215,8 @@ fn of_worker(worker: &Worker) -> impl Iterator<Item = Problem> {
     refusing.into_iter().chain(late).map(|(kind, text)| Problem::new(kind, worker.instance(), text))
 }
 
-/// A cluster of one or two nodes can never lose one safely, so that is no problem. One of three from which a node has
-/// left has a problem, because a rolling restart must then pause.
+/// The problem, if the cluster cannot safely lose a node. A cluster of one or two nodes never can, so it reports none.
+/// A cluster of three from which a node has left reports it, because a rolling restart must then pause.
 fn of_safety(cluster: &ClusterReport, has_other_failure: bool) -> Option<Problem> {
     let alive = cluster.members.iter().filter(|member| member.state == MemberState::Alive).count();
     let left = cluster.members.iter().filter(|member| member.state != MemberState::Alive && member.left).count();
@@ -229,7 +229,7 @@ fn of_safety(cluster: &ClusterReport, has_other_failure: bool) -> Option<Problem
     (!has_other_failure).then(|| Problem::new(Kind::Unsafe, None, format!("not safe to lose a node: {why}")))
 }
 
-/// Every node records the same crash, so that concerns none of them.
+/// The recent crashes, lost instances and exceptions. Every node records the same crash, so a crash names no node.
 fn of_faults(all: &Facts) -> Vec<Problem> {
     let problem =
         |kind, node, facts::Fault { time, text }| Problem { time: Some(time), ..Problem::new(kind, node, text) };

@@ -69,7 +69,7 @@ async fn share_changes(node: &NodeState, is_stopping: bool) {
 
 /// The traffic of the last `seconds`, and a sample that changes whenever there is something new in it.
 fn latest_traffic(node: &NodeState, seconds: u64, is_stopping: bool) -> (Vec<Traffic>, Sample) {
-    // The peers count all clients of a stopping instance at its departure.
+    // The peers count all clients of a stopping instance as closed when it leaves, so omit its closes here.
     let hides_closes = is_stopping && node.settings().config.has_application();
     let (mut all, mut latest) = (Vec::new(), None);
     for (from, time) in Steps::last(seconds, clock::wall_ms()).intervals() {
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_update_is_a_count_for_a_node_of_0_7_0_and_the_reverse() {
+    fn a_node_of_0_7_0_reads_an_update_as_a_client_count_and_its_count_is_a_valid_update() {
         let count = r#"{"ordinal":1,"generation":1799400000000,"clients":10,"is_stopping":false}"#;
         let update = Update { traffic: vec![Traffic::default()], ..serde_json::from_str(count).unwrap() };
         let read: ClientCount = serde_json::from_slice(&serde_json::to_vec(&update).unwrap()).unwrap();

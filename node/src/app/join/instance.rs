@@ -16,7 +16,8 @@ pub(super) enum Step {
     Halt,
 }
 
-/// `is_overdue` is set once silent peers have had their time, and `is_blocked` if one of them replies over TCP.
+/// Decides the next step. `is_overdue` is set once the wait for silent peers has timed out, and `is_blocked` if one of
+/// them replies over TCP.
 pub(super) fn next_step(census: &Census, is_overdue: bool, is_blocked: bool) -> Step {
     match &census.seeds {
         Some(seeds) if !seeds.rejecting.is_empty() => Step::Halt,

@@ -68,7 +68,7 @@ impl Scene {
         (0..30).for_each(|_| self.step(10));
     }
 
-    /// Goes on until node 1 admits clients. Before that it ignores stamps.
+    /// Runs until node 1 admits clients. Before that it ignores stamps.
     fn admitting(mut self) -> Scene {
         self.settle();
         assert!(self.context(CARRIED).workers.is_complete());
@@ -79,7 +79,7 @@ impl Scene {
         &self.network.node(node).unwrap().context
     }
 
-    /// Makes node 0 pass on an operation that node 1 lacks.
+    /// Makes node 0 deliver an operation that node 1 lacks.
     fn pass_cause(&self, position: u64) {
         let mut sender = self.context(HOME).workers.causes().link(UNREACHABLE, 0, true);
         sender.collect(position);
@@ -148,7 +148,7 @@ fn hello() -> serde_json::Value {
 }
 
 #[test]
-fn a_node_gives_the_reply_without_which_one_of_0_7_0_stores_session_ids_unhashed() {
+fn a_node_gives_the_reply_that_makes_a_node_of_0_7_0_hash_session_ids() {
     let mut scene = Scene::new();
     let peer = scene.context(CARRIED).node;
     let call = scene.context(HOME).peer_call("hashed-session-ids", &[1], Duration::from_secs(1)).send(peer);

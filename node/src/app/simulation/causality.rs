@@ -1,10 +1,10 @@
-//! Which broadcasts must precede which. One is a cause of another if a client had it from the other's node by then.
+//! Which broadcasts must precede which. A is a cause of B if a client of B's node had received A before B was sent.
 
 use std::collections::BTreeMap;
 
 struct Broadcast {
     node: usize,
-    /// False if it may wait for a history room, so that the operations of other senders can pass it.
+    /// False if it may wait for a history room, so that the operations of other senders can overtake it.
     is_cause: bool,
     /// For each node that has delivered it, the number of the first event that was sent afterwards.
     first_effects: BTreeMap<usize, usize>,

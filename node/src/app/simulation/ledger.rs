@@ -14,7 +14,7 @@ use super::{
     rooms::{self, EVERYONE, HISTORY_ROOM, Stay, Stays},
 };
 
-/// No event or ack takes longer to reach a bystander.
+/// The longest time that an event or an ack may take to reach a client that no fault affects.
 pub(super) const DELAY_MAX: Ms = 1_500;
 /// A node may need its peers' replies to learn that it has missed events of the HTTP API.
 const NOTICE_TIME: Ms = 3_000;

@@ -67,8 +67,8 @@ impl World {
         })
     }
 
-    /// Runs the traffic with the faults, and more traffic once no fault is an excuse. The first must settle by itself,
-    /// because later events would reveal a gap to the nodes.
+    /// Runs traffic with the faults, and then more traffic once they affect no client. The first phase must settle by
+    /// itself, because later events would reveal a gap to the nodes.
     fn run_phases(&mut self) -> Result<(), String> {
         self.settle()?;
         while !self.ledger.faults.is_empty() {

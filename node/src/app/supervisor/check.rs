@@ -28,7 +28,7 @@ const FIRST: &str =
     "Open the page as two users, and act in each tab. Does each tab show the other's presence and action?";
 const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// A worker reports its unhandled events once a second.
+/// The time to wait for a worker's report of unhandled events, which it sends once a second.
 const REPORT_TIME: Duration = Duration::from_millis(1_500);
 
 /// Runs the check and then stops the node. Under `starling start` it does nothing.
@@ -157,7 +157,7 @@ impl Check<'_> {
         self.workers().max(self.processes.into()) > 1 && self.node.settings().config.workers.route_by.is_none()
     }
 
-    /// Asks until the answer is no, or a yes about suitable tabs.
+    /// Repeats the first question until the answer is no, or is yes with tabs that make a valid test.
     async fn first_answer(&self, answers: &mut Answers) -> Result<bool, String> {
         loop {
             let is_yes = answers.ask(FIRST).await.ok_or("the input ended before the deploy")?;
@@ -184,7 +184,7 @@ impl Check<'_> {
         Ok(reloads.report(Some(id)).unwrap_or_default())
     }
 
-    /// A page can pass merely because its clients have reconnected as without the flag.
+    /// Prints a note if `--resume` or `--recover` had no effect. The page has then passed only through a reconnect.
     fn note_idle_flags(&self, summary: &DeploySummary) {
         let links = self.node.workers.links();
         if summary.resumed > 0 {

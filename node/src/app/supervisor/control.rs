@@ -62,10 +62,10 @@ struct Announcement {
     /// Whether the application has no adapter, is no `cluster`, and uses neither the package nor `resume`.
     #[serde(default)]
     plain: bool,
-    /// Whether it follows `isolate`, as a plain one does.
+    /// Whether it supports the request `isolate`, as every `plain` worker does.
     #[serde(default)]
     isolates: bool,
-    /// Whether it follows `keep` and `linger`.
+    /// Whether it supports the requests `keep` and `linger`.
     #[serde(default)]
     lingers: bool,
     /// Whether it has loaded the package of an adapter.
@@ -115,7 +115,7 @@ impl Control {
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
     }
 
-    /// The variable with which a new process keeps its clients waiting until it has its predecessor's listener.
+    /// The variable that makes a new process hold its clients until it has its predecessor's `connection` listener.
     pub(super) fn expected_listener(&self) -> Option<(&'static str, &'static str)> {
         self.connection_listener.lock().map(|it| ("STARLING_RUN_LISTENER", it))
     }
@@ -196,7 +196,7 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
-        // A migration or a tool sends these as well, and the server after it may still lack the package.
+        // A migration also sends these three. Keep the port, because the server after it may lack the preload.
         members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_) | Action::Variables(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {

@@ -15,7 +15,7 @@ use crate::state::reloads::CURRENT_LINK;
 /// The mode bits of a shared folder such as `/tmp`: sticky, or writable by all.
 const SHARED: u32 = 0o1002;
 
-/// The path by which this process's resolved working directory is known through all deploys.
+/// The path of the working directory `resolved` that stays valid across deploys, such as one through a symbolic link.
 pub(crate) fn application_directory(resolved: &Path) -> PathBuf {
     choose(resolved, env::var_os("PWD").map(PathBuf::from), &aliases(resolved))
 }

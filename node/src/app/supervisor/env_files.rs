@@ -22,7 +22,7 @@ use crate::{
 
 const CUSTOMARY_FILE: &str = ".env";
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// These read their file when Python has already started, so it cannot have set `PYTHONPATH` without Starling either.
+/// Programs that read `--env-file` after Python has started, so that its `PYTHONPATH` never has an effect.
 const LATE_READERS: [&str; 2] = ["uvicorn", "flask"];
 const REMEDY: &str = "in the environment of the starling command";
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -32,7 +32,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct EnvFiles(Mutex<String>);
 
 impl EnvFiles {
-    /// Examines `.env`. That is no reason for a refusal, because the file may be stale or belong to another program.
+    /// Warns if `.env` has settings that the node lacks. It only warns, because the file may be stale or belong to
+    /// another program.
     pub(super) fn warn_if_unread(&self, node: &NodeState, environment: &Environment) {
         let mut names = names_in(&read(&environment.folders().running.join(CUSTOMARY_FILE)));
         names.retain(|name| environment.variable(name).is_none());
@@ -65,8 +66,8 @@ fn lacking<'a>(config: &NodeConfig, names: impl IntoIterator<Item = &'a String>)
     names.into_iter().filter_map(lacked).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
 }
 
-/// Fails if one of these command lines is that of uv, with a file whose `PYTHONPATH` Starling's would hide. The preload
-/// for Node.js examines the files of its own process.
+/// Fails if one of these command lines runs uv with an environment file whose `PYTHONPATH` Starling would override. The
+/// preload for Node.js examines the files of its own process.
 pub(super) fn check_path(environment: &Environment, lines: &[Vec<String>]) -> Result<(), String> {
     if environment.variable("PYTHONPATH").is_some() || !preload::has_python() {
         return Ok(());
@@ -113,7 +114,7 @@ fn files_of_uv(line: &[String], named: &str) -> Vec<PathBuf> {
     if files.is_empty() { named.split_whitespace().map(PathBuf::from).collect() } else { files }
 }
 
-/// A secret manager can put a pipe there, which only the application may read.
+/// Reads a regular file. A secret manager can put a pipe at the path, which only the application may read.
 fn read(path: &Path) -> String {
     let mut bytes = Vec::new();
     if path.is_file() {
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_counts_if_uv_gets_it() {
+    fn only_the_env_files_that_uv_itself_reads_are_found() {
         let files = |line: &[&str]| files_of_uv(&line.iter().map(ToString::to_string).collect::<Vec<_>>(), "named");
         assert_eq!(files(&["/bin/uv", "run", "--env-file=a", "--env-file", "b"]), [Path::new("a"), Path::new("b")]);
         assert_eq!(files(&["sh", "-c", "uv run --env-file '.env' uvicorn app --env-file late"]), [Path::new(".env")]);

@@ -26,7 +26,7 @@ use crate::{
 const INSTANCE: &str = "NODE_APP_INSTANCE";
 /// These connect the application to its service manager, so an update does not change them.
 const MANAGER_VARIABLES: [&str; 4] = [INSTANCE, "NODE_CHANNEL_FD", "NODE_CHANNEL_SERIALIZATION_MODE", "NOTIFY_SOCKET"];
-/// The packages of 0.7.0 take a supervisor that lacks this revision or one of these settings for an older one.
+/// The packages of 0.7.0 treat a supervisor as outdated unless it sends this revision and all these settings.
 const REVISION: &str = "2";
 const SETTINGS: &str = "own_ports,stock_fallback,auto_link,own_options,placement";
 

@@ -41,7 +41,8 @@ use crate::{config::NodeConfig, shard::context::Context, state::shutdown::Urgenc
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long HTTP responses delay the signal while no other process serves.
 const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
-/// How long they continue after it in a deploy, so that a server which waits for an endless one can exit.
+/// How long HTTP responses may continue after the signal in a deploy. The limit lets a server exit that waits for an
+/// endless response.
 const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
 /// How long a plain process keeps its clients after its signal, and how long a hung one delays a reload.
 const FAREWELL: Duration = Duration::from_secs(2);

@@ -61,7 +61,7 @@ pub(super) async fn reap_orphans() -> io::Result<!> {
 pub(super) struct Processes(Pid);
 
 impl Processes {
-    /// The id of the guard, or without one that of the command.
+    /// The pid of the group's leader: the guard process, or the command if there is no guard.
     pub(super) fn leader(self) -> u32 {
         self.0.as_raw_pid().cast_unsigned()
     }

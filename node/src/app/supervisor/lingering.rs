@@ -35,9 +35,9 @@ use crate::{
 
 /// The most lingering processes of one runner. One more stops the oldest.
 const GENERATIONS_MAX: usize = 3;
-/// How long a process stays without a client, so that its last one can return.
+/// How long a process keeps running without a client, so that its last one can reconnect.
 const EMPTY_TIME: Duration = Duration::from_secs(10);
-/// How long an instance lingers on while no other is ready, as during the restart of a crashed process.
+/// How long an instance keeps lingering while no other is ready, as during the restart of a crashed process.
 const ALONE_TIME: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) const TOO_OLD: &str = "the application's package starling-worker is too old to linger";
@@ -54,12 +54,12 @@ pub(super) struct Predecessors<'a> {
     node: &'a Context,
     control: &'a Control,
     queue: mpsc::UnboundedSender<Predecessor<'a>>,
-    /// Each with its runner, oldest first. A period lasts until its process has ended.
+    /// The runner and the time limit of each lingering process, oldest first. A limit is dropped with its process.
     periods: Mutex<Vec<(u16, Weak<Period>)>>,
 }
 
 impl<'a> Predecessors<'a> {
-    /// Also returns the future that runs them.
+    /// Creates an empty set, and the future that runs its processes.
     pub(super) fn new(node: &'a Context, control: &'a Control) -> (Predecessors<'a>, impl Future<Output = !>) {
         let (queue, run) = pool(Predecessor::run);
         (Predecessors { node, control, queue, periods: Mutex::default() }, run)
@@ -82,7 +82,7 @@ impl<'a> Predecessors<'a> {
         let _ = self.queue.send(Predecessor { node, control, execution, period });
     }
 
-    /// Leaves a runner's processes at most `limit`. If that is zero, completes when they have ended.
+    /// Limits the remaining time of a runner's lingering processes. With zero, completes when they have ended.
     pub(super) async fn shorten(&self, runner: u16, limit: Duration) {
         self.periods_of(runner).iter().for_each(|period| period.shorten(limit));
         until(|| !limit.is_zero() || self.periods_of(runner).is_empty()).await;
@@ -160,7 +160,7 @@ async fn linger_as_instance(node: &Context, control: &Control) -> &'static str {
         current.iter().for_each(|workers| workers.linger(Linger::Stopping));
         let own: BTreeMap<String, Load> = current.into_iter().flat_map(loads).collect();
         period.set_loads(own.clone());
-        // A client of this node may belong to a game on another instance.
+        // Count all clients of this node, because with `workers.route_by` their workers may be on other instances.
         let clients = (node.open_connections() + node.shutdown.carried().websockets()) as u64;
         own.into_iter().chain(replaced.into_iter().flat_map(loads)).map(|it| it.1).fold(Load { clients, keys: 0 }, sum)
     };

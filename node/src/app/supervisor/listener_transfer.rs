@@ -19,7 +19,7 @@ use crate::{logging::log_limit::warn_limited, platform, state::NodeState};
 
 const CONNECTIONS_MAX: usize = 64;
 const TOKEN_BYTES_MAX: usize = 64;
-/// A process may wait for 30 s until its siblings have left the port.
+/// The longest time for one connection. Its process may wait 30 s for its siblings to release the port.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -29,7 +29,7 @@ pub(super) struct ListenerTransfer {
 }
 
 impl ListenerTransfer {
-    /// `None` on a system without abstract sockets, where the node opens the port anew.
+    /// Opens the socket. `None` on a system without abstract sockets, where the node opens the port anew.
     pub(super) fn bind() -> Option<ListenerTransfer> {
         let name = format!("starling-transfer-{:x}", getrandom::u64().ok()?);
         let listener = platform::bind_abstract_socket(&name).ok()?;

@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn serve(node: &NodeState, environment: &Environment) -> ! {
-    // No command may mistake a check for the instance that runs in the same folder.
+    // `starling check` opens no socket, so that commands still find the real instance in the same folder.
     if node.settings().config.check_run().is_some() {
         std::future::pending::<!>().await;
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Memberships are compared per socket, because clients can return to another node.
-//! - Numbers decide and names only explain, because a name can change with each connection.
+//! - Only the counts decide. Room names merely go into the message, because they can change with each connection.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
     worker::{batch::WorkerMessage, memberships::Memberships, rooms::unescape},
 };
 
-/// A shard that takes longer must not delay a deploy.
+/// The time limit for a shard's count, so that a slow shard does not delay a deploy.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Users differ in their numbers of rooms, so chance may lower the sum by this many standard deviations.
 const DEVIATIONS: f64 = 3.0;
@@ -36,14 +36,15 @@ pub(super) async fn count(node: &Context) -> Option<Memberships> {
 pub(super) struct Loss<'a> {
     before: &'a Memberships,
     after: &'a Memberships,
-    /// The part of the earlier sockets that this node has again.
+    /// The number of sockets after the deploy as a fraction of those before it, at most 1.
     share: f64,
     missing: f64,
 }
 
 impl<'a> Loss<'a> {
-    /// `None` unless at least the `tolerated` part of the expected memberships is missing. Additional sockets are
-    /// expected in no room. `left` clients have left by themselves, so other users may have taken their places.
+    /// Compares two counts. `None` unless the `tolerated` fraction of the expected memberships or more is missing.
+    /// Additional sockets are expected in no room. `left` clients have left by themselves, so other users may have
+    /// taken their places.
     pub(super) fn between(
         before: &'a Memberships,
         after: &'a Memberships,
@@ -53,7 +54,7 @@ impl<'a> Loss<'a> {
         let (all, returned) = (before.sockets().max(1) as f64, after.sockets().min(before.sockets()) as f64);
         let share = returned / all;
         let expected = before.total() as f64 * share;
-        // The returned sockets are a sample without replacement, and each exchange adds the variance of two sockets.
+        // The reconnected sockets are a sample without replacement. Each replaced user adds two sockets' variance.
         let draws = returned * (all - returned) / (all - 1.0).max(1.0) + 2.0 * returned.min(left as f64);
         let deviation = (before.variance() * draws).sqrt();
         let missing = expected - after.total() as f64;
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fall_of_a_tenth_per_socket_is_a_loss() {
+    fn a_tenth_fewer_rooms_per_socket_is_a_loss() {
         let table: [(Sockets, Sockets, Option<&str>); 11] = [
             (&[(12, "chat alerts")], &[(12, "chat")], Some(r#"the room "alerts""#)),
             (&[(90, "chat alerts")], &[(30, "chat")], Some(r#"the room "alerts""#)),
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fall_that_other_users_explain_is_no_loss() {
+    fn fewer_rooms_are_no_loss_if_a_change_of_users_explains_them() {
         let (before, after) = (&[(24, "a b c d"), (16, "a")], &[(18, "a b c d"), (22, "a")]);
         assert!(loss(before, after, 0.1, 0).is_some());
         assert!(loss(before, after, 0.1, 40).is_none());

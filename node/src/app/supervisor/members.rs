@@ -43,14 +43,14 @@ impl Member {
     }
 }
 
-/// How far a worker's application is like one for a single stock server.
+/// How much a worker's application behaves like a single stock server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Kind {
     #[default]
     Shared,
     /// It can limit its broadcasts to its own clients.
     Isolable,
-    /// It also gets its signal before its clients leave.
+    /// As `Isolable`, and it gets its stop signal before its clients leave.
     Plain,
 }
 
@@ -70,16 +70,16 @@ struct Settle {
     needs_handler: bool,
 }
 
-/// Whether the workers finish their clients, and why.
+/// Whether the workers keep serving their existing clients before they stop, and why.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Linger {
     #[default]
     No,
-    /// A successor is starting. They already keep their keys, which it could otherwise get in a client's reconnect.
+    /// A successor is starting. The workers already keep their keys, which it could otherwise get at a reconnect.
     Soon,
     /// A successor takes all other clients and the pages.
     Replaced,
-    /// The instance is about to stop. They also serve the visitors that a balancer still sends to it.
+    /// The instance is about to stop. The workers also serve the new clients that a balancer still sends to it.
     Stopping,
 }
 
@@ -96,11 +96,11 @@ impl Linger {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Requests {
-    /// Whether another generation runs.
+    /// Whether old and new processes run side by side, and must not reach each other's clients.
     is_isolated: bool,
     /// Whether the execution has several workers, which must not reach each other's clients.
     is_divided: bool,
-    /// Whether an isolated generation lingers.
+    /// Whether an old process that a reload has isolated still lingers.
     is_beside_lingering: bool,
     is_leaving: bool,
     linger: Linger,
@@ -239,7 +239,7 @@ impl Members {
         self.requests.borrow().linger == Linger::Replaced
     }
 
-    /// Isolates all `executions` for as long as one lingers that its reload has isolated.
+    /// Isolates all `executions` for as long as an old one lingers that its reload has isolated.
     pub(super) fn review_isolation(executions: &[Arc<Members>]) {
         let is_needed = executions.iter().any(|members| members.is_replaced() && members.requests.borrow().is_isolated);
         for members in executions {

@@ -1,7 +1,8 @@
-//! Handles a reason for which an execution would give wrong results.
+//! Handles an *objection*: a reason why an execution would give wrong results.
 //!
-//! Invariant: only an execution on trial is refused. That is the first one until shortly after it serves, and that of a
-//! reload until it replaces its predecessor. After a crash or in a restart, a refusal would take the service down.
+//! Invariant: an execution is refused only if that interrupts no service (`Members::is_on_trial`). That holds for the
+//! first one until shortly after it serves, and for that of a reload until it replaces its predecessor. After a crash
+//! or in a restart, the objection is only reported.
 
 use super::members::Members;
 use crate::state::NodeState;

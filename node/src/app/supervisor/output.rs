@@ -20,7 +20,7 @@ const LINE_CHARS: usize = 200;
 pub(super) struct Output(watch::Receiver<VecDeque<u8>>);
 
 impl Output {
-    /// Also returns the process's ends of the two pipes. With a `file`, both lead there.
+    /// Opens the pipes for stdout and stderr, and also returns the process's ends. With a `file`, both lead there.
     pub(super) fn open(file: Option<&Arc<File>>) -> io::Result<(Output, PipeWriter, PipeWriter)> {
         let (tail, output) = watch::channel(VecDeque::new());
         let (stdout, stderr) = match file {

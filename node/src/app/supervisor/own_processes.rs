@@ -4,7 +4,7 @@
 //! expects shared rooms would be split. The operator must therefore choose.
 //!
 //! Invariants:
-//! - Only workers that can get clients at the same time count, and so no pool, job or successor.
+//! - Only workers that can get clients at the same time count. A process pool, a job or a successor does not.
 //! - Without that choice, several workers of one execution are isolated, as stock servers are.
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ const UNDECIDED: &str = "the application runs several processes without an adapt
 const SIBLING_TIME: Duration = Duration::from_secs(2);
 /// How long a predecessor has to leave, and an application to set its adapter.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The same if the application has loaded the package of an adapter, and so may be waiting for its database.
+/// As `PATIENCE`, if the application has loaded an adapter's package, and so may be waiting for its database.
 const ADAPTER_PATIENCE: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -59,7 +59,7 @@ pub(super) async fn watch(node: &NodeState, members: &Members) {
     }
 }
 
-/// Completes when a child of a `cluster` may take clients, so that a refusal precedes the first of those.
+/// Completes when a child of a `cluster` may take clients. It waits so that a refusal comes before the first client.
 pub(super) async fn admit(node: &NodeState, members: &Members) {
     if members.is_on_trial() {
         let _ = timeout(SIBLING_TIME, members.until(|all| !all.values().any(Member::lacks_adapter))).await;

@@ -1,4 +1,5 @@
-//! Decides what becomes of each HTTP server of the application. The preloads and `unloaded` only report facts.
+//! Decides for each HTTP server of the application whether the node listens in its place. The preloads and `unloaded`
+//! only report facts.
 //!
 //! Invariants:
 //! - [`place`] has no I/O, and `placement/table.txt` has its outcomes.
@@ -16,18 +17,18 @@ const SEVERAL: &str = "it has several Socket.IO servers: pass one to use_starlin
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Server {
-    /// Port 0 stands for any. A Unix socket or an inherited one has none.
+    /// Its TCP ports, where 0 stands for any. A Unix socket or an inherited socket has none.
     pub(super) ports: Vec<u16>,
     /// The variable `PORT` of its process.
     pub(super) port_variable: Option<u16>,
     pub(super) library: Option<String>,
     pub(super) hooks: Hooks,
     pub(super) socket_io: SocketIo,
-    /// Why it cannot be a worker's. This completes "the application serves as a stock server, because".
+    /// Why it cannot run as a worker. This completes "the application serves as a stock server, because".
     pub(super) obstacle: Option<String>,
-    /// The further Socket.IO servers to which it leads.
+    /// Present if it routes requests to further Socket.IO servers.
     pub(super) further: Option<Further>,
-    /// Whether the preload can watch it, and make it a worker's while it runs.
+    /// Whether the preload can watch it, and make it a worker later, while it runs.
     pub(super) can_wait: bool,
     /// Whether it runs on another thread than the main one.
     pub(super) is_in_thread: bool,
@@ -40,7 +41,7 @@ pub(super) struct Server {
     pub(super) is_alone: bool,
 }
 
-/// What Starling sees of a server.
+/// Whether the preload can intercept a server's calls, or why not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Hooks {
@@ -63,7 +64,7 @@ pub(super) enum Hooks {
 pub(super) enum SocketIo {
     #[default]
     Absent,
-    /// The process has mounted a Socket.IO server, to which this server may or may not lead.
+    /// The process has mounted a Socket.IO server, but it is unknown whether this server routes requests to that.
     Hidden,
     /// The server has a copy of socket.io that the preload cannot reach. The application may still pass it on.
     Bundled,
@@ -101,11 +102,11 @@ impl Command {
 pub(super) enum Placement {
     /// The node listens in its place.
     Worker,
-    /// The same, and the node forwards its pages until it leads to Socket.IO.
+    /// The node listens in its place, and forwards its pages until the application attaches Socket.IO.
     AwaitSocketIo,
     /// It listens by itself, and is not the application's main server.
     Aside,
-    /// The same, and it gets a request that shows whether it leads to Socket.IO.
+    /// It listens by itself, and the supervisor sends it a request that shows whether it serves Socket.IO.
     Test,
     /// The application serves as it would without Starling, for this reason.
     Stock(String),
@@ -113,7 +114,7 @@ pub(super) enum Placement {
     Refuse(String),
 }
 
-/// Whether a server is the one for the application's visitors.
+/// Whether a server is the application's main one, to which clients connect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// It has the application's port.
@@ -125,7 +126,7 @@ enum Role {
 
 pub(super) fn place(server: &Server, command: &Command) -> Placement {
     let role = role(server, command);
-    // A probe decides about the instance, or the operator has stated that this server is the application.
+    // Be strict if a readiness probe could reach this server, or if `--port` states that it is the application.
     let is_strict = command.is_in_cluster || server.has(command.port_for_worker());
     let stock = || as_stock(server.obstacle.as_deref().unwrap_or(NO_SOCKET_IO), command);
     match (server.socket_io, server.hooks) {
@@ -175,7 +176,8 @@ fn is_evidently_main(server: &Server, role: Role) -> bool {
     !server.is_in_thread && (role == Role::Main || is_whole_command)
 }
 
-/// A wrong guess costs little here, because the server gets its port back when another one becomes the worker.
+/// Whether the node may take the port of a server that has no Socket.IO yet. A wrong guess costs little, because the
+/// server gets its port back when another one becomes the worker.
 fn may_wait(server: &Server, command: &Command, role: Role) -> bool {
     let is_likely_main = match role {
         _ if !command.held.is_empty() => server.has_one_of(&command.held),

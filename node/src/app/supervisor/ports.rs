@@ -28,7 +28,7 @@ impl<'a> Ports<'a> {
         own.close(|held| is_in_the_way(held) && !self.is_requested(held)).await;
         apply_certificate(self.node, site, bindings);
         let mut further = bindings.iter().filter(|new| !overlap(new.address, client_port));
-        // On a shared port, a check would take the visitors of a running instance.
+        // `starling check` must not share a port, because it would take clients from a running instance.
         let may_share = self.node.settings().config.check_run().is_none();
         if let Err(error) = further.try_for_each(|binding| own.add(*binding, may_share)) {
             own.close(|held| bindings.contains(held) && !self.is_requested(held)).await;
@@ -69,7 +69,7 @@ impl<'a> Ports<'a> {
     }
 }
 
-/// Keeps the port of `--port` for a worker, so that no other server passes a probe there.
+/// Reserves the port of `--port` for a worker, so that no other server can reply to a readiness probe there.
 pub(super) fn reserve_named(node: &NodeState) {
     if let Some(port) = facts::command(node).port_for_worker() {
         node.application.ports().reserve(port);

@@ -29,7 +29,8 @@ const MISSING: &str = "the package starling-worker is missing: install it in the
 const IGNORED: &str = "its Python runs with -E, -I or -S, which keeps Starling from loading: remove that option";
 const BUN: &str = "it runs on Bun, into which Starling cannot load: run it on Node.js";
 pub(super) const DENIED: &str = "the permissions of its runtime keep Starling from loading";
-/// A runtime takes from its environment file only the variables that are not set. The Node.js preload prints this too.
+/// The message for a variable in an environment file, which a runtime loads only if it is not set yet. The Node.js
+/// preload prints it too.
 pub(super) const HIDDEN: &str = "would have no effect, because Starling also sets that variable";
 /// What Node.js and Deno print about a missing permission.
 const DENIALS: [&str; 3] = ["ERR_ACCESS_DENIED", "NotCapable", "run again with the --allow-"];
@@ -103,7 +104,7 @@ pub(super) struct Absence {
     pub(super) may_be_launcher: bool,
 }
 
-/// `None` for a process whose variables load the package, and for one that is not readable.
+/// Why a process lacks the worker package. `None` if its variables load the package, or are not readable.
 pub(super) fn absence_in(pid: u32) -> Option<Absence> {
     let variable = |name| Some(platform::program_and_variable(pid, name)?.1);
     let (program, control) = platform::program_and_variable(pid, "STARLING_RUN")?;
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_options_of_the_interpreter_hide_the_path() {
+    fn only_options_of_the_interpreter_itself_make_python_ignore_the_preload() {
         let ignores = |line: &str| ignores_path(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
         assert!(
             ["python -E a.py", "python -uIm a", "python -X dev -S a.py", "python -Wignore -E a"].map(ignores)

@@ -1,7 +1,7 @@
 //! The port that the supervisor assigns to an execution, and to which the node forwards pages.
 //!
-//! The application listens there only after its start, which can take minutes. The kernel could meanwhile assign a
-//! free port to another socket, and a Python application would then take that for a worker of its own.
+//! The port is reserved, because the application listens there only after its start, which can take minutes. The kernel
+//! could meanwhile assign it to another socket, which a Python application would mistake for one of its own workers.
 
 use std::{
     io,

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or
 //!   signalled, a failure returns the clients to it.
-//! - With a time to linger, that stop is postponed. Only a deploy that succeeds, or stops first, ends an earlier lingering.
+//! - With a time to linger, that stop is postponed. A process that lingers from an earlier reload is stopped early only
+//!   by a deploy that succeeds, or that stops the old processes first.
 //! - A process is never stopped merely because it is slow to start.
 
 use std::{pin::pin, time::Duration};
@@ -274,7 +275,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
         }
     }
 
-    /// Returns false if the old process has to stop at once after all.
+    /// Lets the old process linger. Returns false if it does not respond, and so has to stop at once.
     async fn begin_lingering(&self, old: &Workers<'a>) -> bool {
         self.progress("waiting for the old process to linger");
         let (lingers, members) = (old.begin_lingering().await, old.members().all());

@@ -25,7 +25,7 @@ use crate::{
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
-/// The first process is on trial until it has served for this long, because it may fork its children one by one.
+/// The first process can be refused until it has served for this long, because it may fork its children one by one.
 const TRIAL: Duration = Duration::from_secs(10);
 /// A start may take this many times as long as the last one.
 const START_FACTOR: u32 = 2;
@@ -156,7 +156,7 @@ impl<'a> Runner<'a> {
     }
 
     /// # Errors
-    /// The first process could not be started, exited before it served, or was refused on its trial.
+    /// The first process could not be started, exited before it served, or was refused during `TRIAL`.
     pub(super) async fn apply(&mut self, change: Change) -> anyhow::Result<()> {
         match change {
             Change::StartDue => match self.start(false) {

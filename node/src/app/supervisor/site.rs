@@ -41,7 +41,7 @@ pub(super) struct Request {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Action {
-    /// What should become of this server.
+    /// Requests a decision on whether the node listens in place of this server.
     Place(Report),
     /// The node should listen at these addresses in the application's place.
     Listen(Vec<Address>),

@@ -24,18 +24,18 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// So many refusals by the application, and one in twenty clients, may come from overload.
 const MANY_REFUSALS: u64 = 10;
-/// Users come and go, so this part of the memberships may be missing.
+/// The fraction of the memberships that may be missing after a deploy, because users come and go.
 const TOLERATED_LOSS: f64 = 0.1;
-/// Counting the memberships visits every socket.
+/// The time between two counts of the memberships, each of which visits every socket.
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(500);
-/// How long events are watched after the clients' return.
+/// How long to watch for failing events after the clients have reconnected.
 const FAULT_TIME: Duration = Duration::from_secs(3);
-/// Fewer faults of one event may be chance.
+/// The number of failures from which an event is reported. Fewer may be chance.
 const FAULTS_MIN: u64 = 3;
 
 pub(super) struct Count<'a> {
     node: &'a Context,
-    /// A check knows all its clients, tolerates no loss, and watches the events for longer by itself.
+    /// Whether this is `starling check`, which knows all its clients, tolerates no loss, and watches events itself.
     is_check: bool,
     clients: u64,
     without_socket: u64,
@@ -127,7 +127,8 @@ impl<'a> Count<'a> {
         Loss::between(&self.before, &self.after, tolerated, left)
     }
 
-    /// `--recover` is refused while the application keeps its adapter.
+    /// How to keep clients from losing their rooms. It omits `--recover` if that is on, or is refused because the
+    /// application keeps its adapter.
     fn remedy(&self) -> &'static str {
         let adapter = self.node.application.sharing().report(Instant::now().into_std()).and_then(|it| it.adapter);
         let recovers = self.node.workers.links().iter().any(|link| !link.is_foreign() && link.hello().recover);
@@ -180,7 +181,7 @@ fn without_socket(node: &NodeState) -> u64 {
     (node.open_connections() as u64).saturating_sub(clients(node))
 }
 
-/// The connections that have ended for a reason of their client's.
+/// The number of connections that their clients have closed, or that have had a ping timeout.
 fn departures(NodeState { metrics, .. }: &NodeState) -> u64 {
     [CauseClass::Client, CauseClass::PingTimeout].map(|cause| metrics.disconnects.of(cause).get()).iter().sum()
 }

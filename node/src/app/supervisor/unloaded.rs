@@ -144,7 +144,8 @@ impl Survey {
     }
 }
 
-/// False for a shell. A process without a readable program has ended, unless it belongs to another user.
+/// Whether a process runs a program other than a shell. One without a readable program has ended, unless it belongs to
+/// another user.
 fn is_program(pid: u32) -> bool {
     platform::program_of(pid).map_or_else(
         || platform::user_of(pid).is_some_and(|user| user != rustix::process::geteuid().as_raw()),

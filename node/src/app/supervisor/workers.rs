@@ -144,7 +144,7 @@ impl Workers<'_> {
         self.members.linger(linger);
     }
 
-    /// Leaves all new clients and pages to a successor. Returns false if the workers do not respond.
+    /// Makes the workers linger, so that a successor gets all new clients and pages. False if they do not respond.
     pub(super) async fn begin_lingering(&self) -> bool {
         self.linger(Linger::Replaced);
         let confirmed = async {

@@ -66,7 +66,7 @@ pub(crate) enum LinkError {
     /// The server is a replica, so messages published there do not reach the primary's subscribers.
     #[error("Redis is a replica (READONLY); bridge.redis.url must lead to the primary")]
     Replica,
-    /// The text follows the words "a replica".
+    /// Its text completes the phrase "Redis is a replica".
     #[error("Redis is a replica {0}; in a cluster, bridge.redis.url must lead to the primary")]
     NoPrimary(String),
     #[error("bridge.redis.url leads to a Redis Sentinel that {0}")]

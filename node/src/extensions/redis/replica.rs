@@ -1,9 +1,10 @@
-//! Leads the nodes of a cluster from a Redis replica to its primary.
+//! Redirects the nodes of a cluster from a Redis replica to its primary.
 //!
 //! A replica passes a `PUBLISH` only to its own subscribers. Nodes on two replicas would each win their own election,
 //! and both would deliver every message.
 //!
-//! Invariant: a bridge that publishes never follows a replica. After a failover it waits until its URL leads to a primary.
+//! Invariant: a bridge that publishes never connects to the primary that a replica names. After a failover it waits
+//! until its URL leads to a primary.
 
 use std::time::Duration;
 

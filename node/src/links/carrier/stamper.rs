@@ -1,8 +1,9 @@
-//! Writes the stamps of one worker's carried links, and reports the worker's own operations as seen.
+//! Writes the stamps on one worker's carried links. A stamp lists the positions of other senders that this node has
+//! seen, and the receiving node waits for those (see `worker::causes`).
 //!
 //! Invariants:
-//! - One stamp covers all frames of a read, because the worker wrote them before it.
-//! - An operation counts as seen only after its stamp.
+//! - One stamp covers all frames of one read from the worker's link, because the worker wrote them before that read.
+//! - Other senders' stamps name the worker's operations only after those have been stamped themselves.
 
 use crate::worker::{
     causes::{Causes, Stamp, Version},
@@ -12,13 +13,13 @@ use crate::worker::{
 
 pub(super) struct Stamper {
     source: u64,
-    /// What the stamps for all links have covered.
+    /// The version of the table of senders that the last stamp for all links has covered.
     version: Version,
-    /// Whether the frames of this read have their stamp.
+    /// Whether the frames of the current read have been stamped.
     is_stamped: bool,
-    /// The position of the next frame, which can come with a later read.
+    /// The position from a `POSITION` frame. The frame that it numbers may arrive with a later read.
     next: Option<u64>,
-    /// The position of this read's last operation for all links.
+    /// The position of the current read's last operation for all links.
     last: Option<u64>,
 }
 
@@ -27,7 +28,7 @@ impl Stamper {
         Stamper { source, version: Version::default(), is_stamped: false, next: None, last: None }
     }
 
-    /// Appends the stamp for all links, unless this read has had it or nothing is new.
+    /// Appends the stamp for all links, unless the current read has one already or no position has changed.
     pub(super) fn stamp_all(&mut self, causes: &Causes, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.is_stamped, true) {
             let stamp;
@@ -36,7 +37,7 @@ impl Stamper {
         }
     }
 
-    /// A stamp for one link. The next one for all links repeats it.
+    /// Encodes a stamp for a single link. The next stamp for all links repeats its positions.
     pub(super) fn stamp_one(&self, causes: &Causes) -> Vec<u8> {
         let mut frame = Vec::new();
         if !self.is_stamped {
@@ -45,7 +46,7 @@ impl Stamper {
         frame
     }
 
-    /// Takes each command for all links.
+    /// Tracks the worker's position. Call it with each command that goes to all links.
     pub(super) fn note(&mut self, command: &Command) {
         if let Command::Position(position) = command {
             self.next = Some(*position);
@@ -54,7 +55,7 @@ impl Stamper {
         }
     }
 
-    /// Must precede the dispatch of the read's commands on this node.
+    /// Ends a read, and lets other senders' stamps name its operations. Must precede their dispatch on this node.
     pub(super) fn end_read(&mut self, causes: &Causes) {
         self.is_stamped = false;
         if let Some(position) = self.last.take() {

@@ -86,7 +86,7 @@ struct Hub {
     context: Arc<Context>,
     /// The place of the next batch in this node's feed.
     next: Place,
-    /// What the stamps of that feed have covered.
+    /// The version of the table of senders that the last stamp of that feed has covered.
     stamped: Version,
     /// When this node began to admit clients.
     admitting_us: Option<u64>,
@@ -119,7 +119,7 @@ impl Hub {
             return;
         }
         let place = earlier.unwrap_or(self.next);
-        // A batch that is sent again may already have effects, which a new stamp would name.
+        // A resent batch gets no stamp. That could name the batch's own effects, and make it wait for them.
         let is_new = earlier.is_none() && !operations.is_empty();
         let origin = is_new.then(|| self.stamp());
         if is_new {

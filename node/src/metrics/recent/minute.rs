@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn five_events_a_second_are_always_300() {
+    fn five_events_a_second_always_count_as_300_a_minute() {
         let minute = LastMinute::default();
         for second in 0..200 {
             minute.record(1_000 + second, [received("steady", 5 * second), received("early", 1)].into());

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - Shedding closes the transport and never sends a Socket.IO DISCONNECT, after which stock clients do not reconnect.
 //! - The connections that have been idle longest go first. Those that wait for a reply go last. None is shed twice.
-//! - For an overload the order is arbitrary, because idle connections would take no load with them.
-//!   After an overshoot the newest go first, because those have just been moved.
+//! - In an overload the order is arbitrary, because closing idle connections would remove no load. If a rebalance has
+//!   sent this node too many clients, the newest go first, because those have just been moved.
 //! - WebSockets that this node forwards count as connections. The session's node closes them, behind its last output.
 //! - Memory is relieved in small steps, so that no more connections are closed than necessary.
 
@@ -49,7 +49,7 @@ const BEHIND_MIN: usize = 16 * 1024;
 pub(crate) struct Overload {
     /// The connections to shed, in reverse order: the last is closed first.
     queue: Vec<ConnKey>,
-    /// The motive for which the queue was made.
+    /// The reason of the automatic rebalance for which the queue was built.
     motive: Option<Motive>,
     forwarded: Slab<ForwardedWebSocket>,
     /// When connections were last closed to free memory.
@@ -75,7 +75,7 @@ pub(super) struct ShedRound {
 
 impl Overload {
     /// Starts shedding `count` connections, or fewer if the others are busy. `usize::MAX` includes the busy ones.
-    /// An automatic rebalance begins with a count of 0, and then takes only the connections that it has found there.
+    /// An automatic rebalance begins with a count of 0, which chooses the candidates for all its later calls.
     pub(super) fn begin_shedding(
         &mut self,
         count: usize,
@@ -108,7 +108,7 @@ impl Overload {
         while round.shed < round.wanted {
             let key = self.queue.pop()?;
             let Some(connection) = clients.get_mut(key).filter(|connection| !connection.shed) else { continue };
-            // Behind such a backlog, a connection may never cease to be busy.
+            // With a growing backlog, a connection may never stop being busy.
             let spares_busy = round.wanted < usize::MAX && self.motive != Some(Motive::Backlog);
             if spares_busy && (pending.is_waiting(key) || connection.limiter.has_backlog()) {
                 round.busy.push(key);

@@ -206,8 +206,8 @@ fn is_workers(env: &Env, publish: &Publish) -> bool {
     env.settings.config.workers.enabled && publish.id.starts_with(PUBLISH_ID_PREFIX)
 }
 
-/// Stores a retained event of the HTTP API or the Redis bridge, or removes the value if the event has exceptions.
-/// Digests only keep the members of several rooms from receiving an event twice.
+/// The write that stores a retained event of the HTTP API or the Redis bridge, or removes the value if the event
+/// excepts rooms. Digests do not count, because they only keep members of several rooms from receiving it twice.
 fn write_of_value(env: &Env, publish: &Publish) -> Result<Option<Box<Write>>, Refused> {
     let log = value_log_of(env, || publish.room.clone(), &publish.payload).filter(|_| !is_workers(env, publish));
     let Some(log) = log else { return Ok(None) };

@@ -1,11 +1,12 @@
-//! What a recovery token shows about the old events that its page has, so that a replay can omit them.
+//! Reads from a recovery token which old events its client already has, so that a replay can omit them.
 //!
-//! A token has the last offset that its session was sent in each room. A new session of the same page *inherits* those
-//! positions for a few seconds, because its first event replaces the token. For a room in which it is then sent nothing,
-//! it keeps a *bookmark*: a hash of the page's last event there, which stays valid in later epochs.
+//! A token has the last offset that its session was sent in each room. A new session of the same client *inherits*
+//! those positions for a few seconds, because its first event replaces the token. For a room in which it is then sent
+//! nothing, it keeps a *bookmark*: a hash of the position of the client's last event there, which stays valid in later
+//! epochs.
 //!
 //! Invariants:
-//! - Both have keys of their own, which no recovery reads.
+//! - Inherited positions and bookmarks have keys of their own, which no recovery reads.
 //! - A token only narrows a replay, so a forged one harms only its sender.
 
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub(crate) fn bookmark_key(room: &RoomKey) -> u64 {
     marked(room_hash(room, 0))
 }
 
-/// Records that a page has a room's events up to the one at this position.
+/// Records that the client has a room's events up to the one at this position.
 pub(crate) fn set_bookmark(positions: &mut Positions, room: &RoomKey, at: Position) {
     positions.forget(bookmark_key(room));
     positions.advance(bookmark_key(room), bookmark(at));
@@ -47,7 +48,7 @@ fn bookmark(at: Position) -> u64 {
     xxh3_64_with_seed(&at.n.to_be_bytes(), at.lineage) >> MARK_BITS
 }
 
-/// The offset of the newest of a room's `frames` that the page had before its present session, or 0.
+/// The offset of the newest of a room's `frames` that the client had before its present session, or 0.
 pub(crate) fn last_offset(positions: &Positions, frames: &[Arc<Frame>]) -> u64 {
     let marked_at = frames.first().and_then(|frame| positions.at(bookmark_key(&frame.room)));
     let is_shown = |frame: &&Arc<Frame>| {

@@ -74,7 +74,7 @@ fn held_and_later_requests_follow_a_session_for_as_long_as_its_client_polls() {
 }
 
 #[test]
-fn a_hold_lasts_four_times_the_age_of_the_session_within_its_bounds() {
+fn a_request_is_held_for_four_times_the_age_of_its_session_within_bounds() {
     for (age, hold) in [(0, 300), (150, 600), (2_000, 1_000), (9_800, 200)] {
         let mut it = Fixture::new(Ok(browser()));
         it.wait(age);
@@ -87,7 +87,7 @@ fn a_hold_lasts_four_times_the_age_of_the_session_within_its_bounds() {
 }
 
 #[test]
-fn a_request_that_is_not_held_keeps_the_session() {
+fn a_request_that_is_not_held_keeps_the_session_from_moving() {
     let sticky = Arrival { is_forwarded: false, ..POLL };
     let waiting_client = Movable { upgrades_at_once: false, ..browser() };
     for (session, arrival, cause) in [
@@ -103,11 +103,11 @@ fn a_request_that_is_not_held_keeps_the_session() {
 }
 
 #[test]
-fn a_session_that_may_rely_on_its_instance_moves_only_after_polls_have_crossed() {
+fn a_session_that_may_rely_on_its_instance_moves_only_after_polls_have_reached_other_nodes() {
     let session = || Ok(Movable { may_rely_on_instance: true, ..browser() });
     let mut it = Fixture::new(session());
     assert_eq!(it.offer(), Err(RelayCause::StickyPolls));
-    // The WebSocket has crossed, but the next session is not held either.
+    // The WebSocket has reached another node, but the next session's requests are still not held.
     it.moves.note_ended(sid(0));
     it.moves.insert(sid(0), session(), it.now);
     assert_eq!(it.request(Arrival { is_forwarded: false, ..POLL }).try_recv(), Ok(Destination::Here));

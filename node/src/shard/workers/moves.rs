@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `handover` | Continues the connections whose key was granted |
-//! | `balancer` | Tries connections at a new worker, and moves them there |
+//! | `balancer` | Runs a new worker's middleware on connections, and then moves them there |
 //! | `mover` | The steps of a move |
 //! | `audit` | The requests by which nodes compare their keys and gaps |
 

@@ -1,4 +1,4 @@
-//! A socket from its admission to its end: its user, its rooms, and the past that it receives when it joins late.
+//! A socket from its admission to its end: its user, its rooms, and the stored events that it receives at a join.
 //!
 //! A module uses only those below it.
 //!

@@ -1,7 +1,7 @@
 //! Stores the values of `replay.retain`, and removes those that a newer event has outdated without being stored.
 //!
-//! Invariant: once an event has been delivered, its log gets that event or a removal. If it takes neither, all earlier
-//! values of the name end.
+//! Invariant: once an event has been delivered, its log gets that event or a removal. If both writes fail, the node
+//! stops sending all earlier values of that name.
 
 use std::time::Instant;
 
@@ -38,7 +38,7 @@ pub(crate) fn push(gateway: &mut impl Host, mut write: Write, mut request: Optio
     send(gateway, &log, key, now);
 }
 
-/// Writes the key of a replaced write, and then the log's next write if that is due.
+/// Writes the idempotency key of a replaced write, and then the log's next write if that is due.
 fn send(gateway: &mut impl Host, log: &RoomKey, key: Option<Publish>, now: Instant) {
     if let Some(message) = key {
         gateway.write_value(ValueRequest::Key(log.clone()), message, now);

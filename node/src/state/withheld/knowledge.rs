@@ -4,7 +4,7 @@
 //! it. The doubt ends when it meets a node that has none and descends from the same cluster, or when every node that may
 //! have been the last to run has returned with its disk.
 //!
-//! Invariant: neither a node with a new disk nor another stale one ends a doubt. Both take it over.
+//! Invariant: neither a node with a new disk nor another stale one ends a doubt. Both adopt it.
 
 use std::collections::BTreeSet;
 
@@ -22,19 +22,19 @@ pub(crate) struct Knowledge {
 struct Doubt {
     /// The events from before this time may have been erased.
     before_ms: u64,
-    /// The nodes that may have run on.
+    /// The nodes that may have kept running after this one stopped.
     awaited: BTreeSet<u16>,
     /// The nodes that have returned with their disks.
     returned: BTreeSet<u16>,
 }
 
 impl Knowledge {
-    /// That of a node without a past.
+    /// The knowledge of a node that starts for the first time.
     pub(super) fn new(now_ms: u64) -> Knowledge {
         Knowledge { since_ms: now_ms, doubt: None }
     }
 
-    /// That of the next process of the node `me`, if the peers `running` were there when this one ended.
+    /// The knowledge of the node `me` after a restart, if the peers `running` were alive when its last process ended.
     pub(super) fn after_restart(self, me: u16, running: &BTreeSet<u16>, now_ms: u64) -> Knowledge {
         let first = || Doubt { before_ms: now_ms, awaited: BTreeSet::new(), returned: BTreeSet::from([me]) };
         let mut doubt = self.doubt.unwrap_or_else(first);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_disk_takes_the_doubt_over_even_under_the_awaited_number_and_keeps_its_own_events() {
+    fn a_new_disk_adopts_the_doubt_even_under_the_awaited_number_and_keeps_its_own_events() {
         let (mut stale, mut new) = (restarted(1, &[2], 50), Knowledge::new(30));
         assert_eq!(meet(&mut stale, &mut new), Some(30));
         let mut again = new.after_restart(2, &BTreeSet::new(), 90);
@@ -127,14 +127,14 @@ mod tests {
     }
 
     #[test]
-    fn the_successor_of_a_node_that_ran_on_ends_the_doubt() {
+    fn the_successor_of_a_node_that_kept_running_ends_the_doubt() {
         let mut successor = Knowledge::new(30);
         meet(&mut successor, &mut Knowledge::new(1));
         assert_eq!(meet(&mut restarted(1, &[2], 50), &mut successor), None);
     }
 
     #[test]
-    fn a_restart_keeps_the_doubt_and_extends_it_only_if_further_peers_ran_on() {
+    fn a_restart_keeps_the_doubt_and_extends_it_only_if_further_peers_kept_running() {
         let again = |running| restarted(1, &[2], 50).after_restart(1, &running, 90).doubts_before_ms();
         assert_eq!([again(BTreeSet::new()), again(BTreeSet::from([7]))], [Some(50), Some(90)]);
     }

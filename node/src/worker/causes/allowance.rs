@@ -1,11 +1,13 @@
 //! Limits how long the late operations of one instance delay those of the others. It reads no clock.
 //!
-//! Invariant: time counts once, however many links wait.
+//! An instance that uses up its time budget is *excused*: no link waits for its operations for `EXCUSED_FOR`.
+//!
+//! Invariant: a period is charged once, however many links wait during it.
 
 use std::time::{Duration, Instant};
 
 const BUDGET: Duration = Duration::from_millis(250);
-/// The budget grows by one part in so many of the time without a wait.
+/// Time without a wait refills the budget, divided by this number.
 const REFILL_DIVISOR: u32 = 10;
 const EXCUSED_FOR: Duration = Duration::from_secs(10);
 
@@ -26,7 +28,7 @@ impl Allowance {
         self.spent >= BUDGET
     }
 
-    /// Returns false if the instance was excused already.
+    /// Exempts the instance from causal order for a while. Returns false if it was exempt already.
     pub(super) fn excuse(&mut self, now: Instant) -> bool {
         let is_new = !self.is_excused(now);
         if is_new {

@@ -1,13 +1,14 @@
 //! Decides when this node's own workers yield to the links of other instances. It reads no clock.
 //!
-//! After a stall those links have a backlog, and pause for each other while they work it off. A new operation of this
-//! instance would overtake it. An idle node's timers are too rare to show a short stall, so each silence counts as one.
+//! After this node has stalled, those links have a backlog, and wait for each other while they process it. A new
+//! operation of this instance would overtake it. An idle node's timers fire too rarely to detect a short stall, so
+//! every period without input counts as one.
 //!
 //! Invariant: a worker yields for at most [`PRECEDENCE`] at a time, and not at all while operations arrive steadily.
 
 use std::time::{Duration, Instant};
 
-/// A shorter silence of all links is no stall.
+/// The shortest time without input on any link that counts as a stall.
 const STALL_MIN: Duration = Duration::from_millis(20);
 const PRECEDENCE: Duration = Duration::from_millis(50);
 /// The backlog has ended when no link has been busy for this long.
@@ -32,12 +33,12 @@ impl Backlog {
         self.busy_links = if is_busy { self.busy_links + 1 } else { self.busy_links.saturating_sub(1) };
     }
 
-    /// Lets the links go first for a while.
+    /// Gives the other instances' links precedence over this node's workers for `PRECEDENCE`.
     pub(super) fn begin(&mut self, now: Instant) {
         self.precedes_until = Some(now + PRECEDENCE);
     }
 
-    /// Takes a stall that a timer has shown. The packets of the other nodes may still wait in the kernel.
+    /// Records a stall that a late timer has revealed. The other nodes' packets may still wait in the kernel.
     pub(super) fn note_stall(&mut self, now: Instant) {
         self.begin(now);
         self.unread_until = Some(now + RECEIVE_TIME);

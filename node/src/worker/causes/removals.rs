@@ -1,7 +1,8 @@
 //! The *removals* that this node has of each sender. Every bulk operation counts as one, because even a join takes a
 //! socket out of the broadcasts that except its room. It reads no clock.
 //!
-//! Invariant: a removal is [reached](Progress::reached) only when every shard has applied it, or it has been settled.
+//! Invariant: a removal is [reached](Progress::reached) only when every shard has applied it, or it is *settled*: it
+//! has timed out, and the node closes the connections that it would change.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,7 +17,7 @@ use tokio::sync::Notify;
 use super::{Cause, Stamp};
 use crate::worker::command::Bulk;
 
-/// As long as the peers keep the tail of a sender that has ended.
+/// How long stamps name a sender's last removal. Peers keep the operations of a sender that has ended for as long.
 const NAMED_FOR: Duration = Duration::from_secs(600);
 const SENDERS_MAX: usize = 1_024;
 /// The bound for the overtaken removals of one sender.
@@ -37,7 +38,7 @@ impl Latest {
         }
     }
 
-    /// The recent ones of all senders but `own`.
+    /// The last removal of each sender except `own`, unless it is older than `NAMED_FOR`.
     pub(super) fn stamp(&mut self, own: u64, now: Instant) -> Stamp {
         self.0.retain(|_, (_, at)| now < *at + NAMED_FOR);
         let others = self.0.iter().filter(|(source, _)| **source != own);
@@ -86,9 +87,9 @@ impl Check {
 pub(super) struct Progress {
     /// No link waits for the removals up to this position, because the sockets that they change have been closed.
     settled: u64,
-    /// Those that a shard may not have applied, oldest first. The budgets of the sender's link bound their number.
+    /// The removals that a shard may not have applied, oldest first. The link's budgets bound their number.
     unapplied: VecDeque<(u64, Weak<Bulk>)>,
-    /// The settled ones that have not arrived.
+    /// The removals that have timed out and have still not arrived.
     overtaken: Vec<Arc<Bulk>>,
 }
 
@@ -102,7 +103,7 @@ impl Progress {
         self.settled = self.settled.max(position);
     }
 
-    /// Keeps the removals after the position `passed`. Returns false, and forgets all, if they are too many.
+    /// Records the overtaken removals after the position `passed`. If too many, forgets all and returns false.
     pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>], passed: u64) -> bool {
         let known = self.overtaken.last().map_or(0, |bulk| bulk.position);
         self.overtaken.extend(bulks.iter().filter(|bulk| bulk.position > known && !bulk.is_notice()).cloned());

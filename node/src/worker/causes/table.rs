@@ -1,6 +1,7 @@
 //! The positions of all senders on this node, and which of them a link must wait for. It reads no clock.
 //!
-//! Invariant: a sender is remembered for longer than stamps name it, so one without an entry is about to link.
+//! Invariant: a sender's entry stays for longer than stamps name it. So if a stamp names a sender without an entry,
+//! that sender is about to link.
 
 use std::{
     collections::BTreeMap,
@@ -19,13 +20,13 @@ use super::{
 };
 use crate::worker::command::Bulk;
 
-/// Stamps leave out older operations. By then each node has them, or has lost the link that carried them.
+/// Stamps omit operations that are older than this. By then each node has them, or has lost their sender's link.
 const NAMED_FOR: Duration = Duration::from_secs(10);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Beyond this many entries, no link waits for an unknown sender.
 const SENDERS_MAX: usize = 4_096;
 
-/// The last operation of a sender that a client of this node can know.
+/// The last operation of a sender that a client of this node may have received.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     position: u64,
@@ -35,15 +36,15 @@ struct Seen {
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// Its instance. The senders without one share an allowance.
+    /// The node of its instance. All senders without one share an allowance.
     node: Option<NodeId>,
     links: usize,
     has_linked: bool,
     is_busy: bool,
     seen: Option<Seen>,
-    /// The shards have been sent the operations up to this position.
+    /// The position of the last operation that the shards have been sent.
     passed: u64,
-    /// An excused sender stays so until it has delivered this position.
+    /// A cause that a link skipped while this sender was exempt. No link waits for the sender until it has arrived.
     owed: u64,
     /// When its link ended, or a stamp last named an operation that is missing.
     used_at: Option<Instant>,
@@ -128,7 +129,7 @@ impl Table {
         &mut self.removals
     }
 
-    /// `None` if the table is too full for an unknown sender.
+    /// How far this node is in a sender's operations. `None` if the sender is unknown and the table is full.
     pub(super) fn standing(&mut self, source: u64, now: Instant) -> Option<Standing> {
         let Entry { has_linked, is_busy, passed, active_at, removals, .. } = self.named(source, now)?;
         let quiet = active_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
@@ -157,7 +158,7 @@ impl Table {
         affected.filter(|(_, bulks)| !bulks.is_empty()).collect()
     }
 
-    /// The entry of a sender that a stamp names.
+    /// Finds or adds the entry of a sender that a stamp names. `None` if the table is full.
     fn named(&mut self, source: u64, now: Instant) -> Option<&mut Entry> {
         if self.senders.len() >= SENDERS_MAX && !self.senders.contains_key(&source) {
             return None;
@@ -168,9 +169,9 @@ impl Table {
     }
 }
 
-/// Waits.
+/// Waits for missing causes.
 impl Table {
-    /// Keeps the causes that a link must wait for. Returns the number of the others that are missing too.
+    /// Keeps only the causes that a link must wait for. Returns how many missing causes it has skipped.
     pub(super) fn retain_missing(&mut self, stamp: &mut Stamp, now: Instant) -> u64 {
         let mut skipped = 0;
         stamp.retain(|&(source, position)| {
@@ -206,7 +207,7 @@ impl Table {
         Some(self.senders.get(&source)?.advanced.clone().notified_owned())
     }
 
-    /// The senders in a stamp whose links have no input, so that a wait for them is their fault.
+    /// The senders in a stamp whose links have no input. The delay is theirs, and not this node's.
     pub(super) fn late_senders(&self, stamp: &Stamp) -> Vec<u64> {
         let is_late = |source: &u64| self.senders.get(source).is_some_and(|sender| !sender.is_busy);
         stamp.iter().map(|(source, _)| *source).filter(is_late).collect()
@@ -217,7 +218,7 @@ impl Table {
         self.allowance_of(source).charge(since, now)
     }
 
-    /// Excuses a sender's instance. Returns false if it was excused already.
+    /// Exempts a sender's instance from causal order for a while. Returns false if it was exempt already.
     pub(super) fn excuse(&mut self, source: u64, now: Instant) -> bool {
         self.allowance_of(source).excuse(now)
     }

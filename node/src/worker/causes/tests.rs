@@ -1,4 +1,4 @@
-//! Waits for causes, on the simulated clock.
+//! Tests how links wait for causes, on the simulated clock.
 
 use std::pin::Pin;
 
@@ -91,7 +91,7 @@ fn a_late_instance_is_excused_for_ten_seconds_and_until_it_has_delivered() {
 }
 
 #[test]
-fn the_allowance_counts_time_once_and_refills_at_a_tenth() {
+fn overlapping_waits_are_charged_once_and_a_tenth_of_idle_time_refills_the_allowance() {
     let (mut allowance, start) = (allowance::Allowance::default(), clock::now());
     let at = |ms| start + Duration::from_millis(ms);
     let mut charge = |ms: u64| allowance.charge(at(ms), at(ms + 10));

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::worker::timings::BusyTime;
 
-/// A worker reports every second, unless it is idle.
+/// How long a report is valid. A worker reports every second, unless it is idle.
 const REPORT_HOLDS: Duration = Duration::from_millis(2_500);
 
 #[derive(Clone, Copy, Debug)]

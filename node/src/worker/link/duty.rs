@@ -59,7 +59,7 @@ impl Duty {
         self.lingering.load(Relaxed)
     }
 
-    /// Sets whether the worker serves this node's visitors even while it lingers, because it has no successor here.
+    /// Sets whether the worker gets new clients and pages even while it lingers, because this node has no successor.
     pub(crate) fn set_last_resort(&self, last_resort: bool) {
         self.last_resort.store(last_resort, Relaxed);
     }

@@ -1,11 +1,11 @@
-//! How long a client's packet waits for its worker.
+//! Measures the queueing delay of a link: how long a client's packet waits until its worker handles it.
 //!
-//! The node sends `PROBE` behind the clients' frames, and the worker replies when it reaches that frame. The node keeps
-//! the time, because the reports of an overloaded worker arrive late.
+//! The node sends `PROBE` behind the clients' frames, and the worker replies when it reaches that frame. The node
+//! measures the round trip itself, because the reports of an overloaded worker arrive late.
 //!
 //! Invariants:
-//! - A link without client frames gets no probe, and has no wait.
-//! - A probe without a reply counts with its age.
+//! - A link without client frames gets no probe, and its delay is zero.
+//! - While a probe has no reply, the delay is at least the probe's age.
 
 use std::{
     collections::VecDeque,
@@ -15,13 +15,13 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// From this wait on, a worker counts as behind.
+/// The queueing delay from which a worker counts as behind.
 pub(crate) const BEHIND: Duration = Duration::from_secs(1);
-/// Above this wait, `starling status` fails.
+/// The queueing delay above which `starling status` fails.
 pub(crate) const OVERLOADED: Duration = Duration::from_secs(10);
 /// The least time between two probes. It is just below two ticks, which may come early or late.
 const PROBE_PAUSE: Duration = Duration::from_millis(450);
-/// With this many probes under way, no further one is sent.
+/// The most probes that await their reply.
 const PROBES_MAX: usize = 4_096;
 /// A worker that is behind and has replied to no probe for this long is blocked, and not merely slow.
 pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(4);
@@ -29,7 +29,7 @@ pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(4);
 const SLOW_EVENT_MIN: Duration = Duration::from_millis(200);
 const SLOW_EVENT_KEPT: Duration = Duration::from_secs(15);
 
-/// The wait at one link.
+/// The queueing delay of one link.
 #[derive(Debug, Default)]
 pub(crate) struct Wait {
     /// Whether a client's frame has been queued since the last probe.
@@ -99,8 +99,8 @@ impl Wait {
         state.oldest(now).min(since_reply) >= BLOCKED_AFTER
     }
 
-    /// Takes the running times of the handlers in one report. An event stays the slow one until another clearly
-    /// exceeds it, so that the label of an alert does not alternate.
+    /// Records the running times of the handlers in one report. The time of the present slow event counts double, so
+    /// that the label of an alert does not alternate.
     pub(crate) fn note_handlers<'a>(&self, times: impl Iterator<Item = (&'a str, Duration)>, now: Instant) {
         let slow_event = &mut self.state.lock().slow_event;
         let is_current = |name: &str| slow_event.as_ref().is_some_and(|(current, _)| current == name);
@@ -123,7 +123,7 @@ impl State {
     }
 }
 
-/// Describes a worker's wait for an operator.
+/// Describes a worker's queueing delay for an operator.
 pub(crate) fn describe(worker: &str, wait: Duration, slow_event: Option<&str>) -> String {
     let cause = slow_event.map(|name| format!(", which spends most time on the event {name:?}")).unwrap_or_default();
     format!("packets wait {:.1} s for the worker {worker}{cause}", wait.as_secs_f64())
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_counts_with_its_age_and_then_with_its_round_trip_until_the_link_is_idle() {
+    fn the_delay_is_the_age_of_a_pending_probe_then_its_round_trip_and_zero_once_the_link_is_idle() {
         let (wait, start) = (Wait::default(), clock::now());
         assert!(!wait.begin_probe(start), "an idle link gets no probe");
         (1..=3).for_each(|second| probe(&wait, start + second * SECOND));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_for_credit_is_added_while_it_lasts() {
+    fn the_delay_includes_the_time_that_packets_wait_for_credit() {
         let (wait, start) = (Wait::default(), clock::now());
         wait.note_held(5 * SECOND);
         assert!(wait.begin_probe(start));

@@ -1,4 +1,5 @@
-//! The last removals of one sender. They outlast its other operations, so a peer can list them after a burst too.
+//! The last removals (bulk operations) of one sender. They are kept apart from its other operations, so that a peer can
+//! still fetch them after a burst of broadcasts.
 //!
 //! Invariant: the record has every removal after its start.
 
@@ -28,7 +29,7 @@ pub(crate) struct Missed {
 }
 
 impl Missed {
-    /// Returns `upto` with the removals, unless those are malformed.
+    /// Returns `upto` and the removals, or `None` if they are malformed.
     pub(crate) fn decode(mut self) -> Option<(u64, Vec<Arc<Bulk>>)> {
         let mut bulks = Vec::new();
         while let Some(numbering) = decode(&mut self.frames).ok()? {
@@ -67,7 +68,7 @@ impl Record {
         }
     }
 
-    /// For a peer that has the operations up to `after`. This node has those up to `upto`.
+    /// The removals for a peer that has the operations up to `after`. This node has those up to `upto`.
     pub(super) fn since(&self, after: u64, upto: u64) -> Missed {
         if after < self.start {
             return Missed { upto: after, frames: Bytes::new() };

@@ -16,7 +16,7 @@ const KEPT_US: u64 = 45 * SECOND_US;
 const BYTES_MAX: usize = 8 << 20;
 /// What an entry is charged in addition to the name of its log.
 const ENTRY_BYTES: usize = 160;
-/// For so long, a stored event that has not arrived may still come, with earlier ones.
+/// How long after its stamp a stored event may still arrive at this node, together with earlier ones.
 const ARRIVAL_US: u64 = 15 * SECOND_US;
 /// The time before an entry's first check, and between two that fail.
 const CHECK_US: u64 = 2 * SECOND_US;
@@ -25,9 +25,9 @@ const CHECK_US: u64 = 2 * SECOND_US;
 struct Entry {
     time_us: u64,
     event: EventKey,
-    /// The link of a sender that has its event stored for as long as it runs.
+    /// The link of the event's sender, if that sender makes sure that the event is stored for as long as it runs.
     sender: Weak<Link>,
-    /// Absent once the log is known to need no removal.
+    /// When to check that the log has this event. `None` once it has the event, or no value to remove.
     check_at_us: Option<u64>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum Standing {
     Current,
     /// The log lacks this event.
     Behind(Stamp),
-    /// The log's newest event has not arrived.
+    /// The log's newest event has not reached this node yet.
     Ahead,
 }
 
@@ -57,7 +57,7 @@ impl Seen {
         self.recent_bytes + self.older_bytes
     }
 
-    /// Records an event. Without a `sender`, its log is checked in any case.
+    /// Records an event. Its log is checked once the link of `sender` has ended, or without a `sender` in any case.
     pub(crate) fn note(&mut self, log: &RoomKey, event: EventKey, sender: Option<&Arc<Link>>, time_us: u64) {
         if self.recent_bytes >= BYTES_MAX / 2 {
             self.drop_older(time_us);
@@ -84,7 +84,7 @@ impl Seen {
     pub(crate) fn compare(&self, log: &RoomKey, frames: &[Arc<Frame>], now_us: u64) -> Standing {
         let (stored, last) = (newest(frames).map(|frame| Stamp::of(frame)), self.last(log));
         if let Some(last) = last {
-            // Otherwise the event has lost against a concurrent one.
+            // An event that is in the log but is not the newest has been replaced by a concurrent one.
             let is_listed = |frame: &Arc<Frame>| Stamp::of(frame).event.filter(|it| it.is_unique()) == last.event;
             if stored.is_some_and(|stored| stored.event == last.event) || frames.iter().any(is_listed) {
                 return Standing::Current;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_doubtful_from_the_end_of_its_sender_until_its_check() {
+    fn a_log_needs_checks_from_the_end_of_its_senders_link_until_one_succeeds() {
         let (mut seen, link) = (Seen::default(), Arc::new(Link::default()));
         seen.note(&log(), EventKey::of_publish("a"), Some(&link), 0);
         assert!(seen.take_doubtful(1, CHECK_US).is_empty());

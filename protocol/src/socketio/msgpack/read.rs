@@ -132,7 +132,8 @@ impl<'a> Reader<'a> {
         if values <= self.rest.len() as u64 { Ok(()) } else { Err(MsgPackError::Truncated) }
     }
 
-    /// notepack writes `undefined` and dates in the formats of fixed size, and an `ArrayBuffer` in the others.
+    /// Reads an extension. notepack writes `undefined` and dates in the formats of fixed size, and an `ArrayBuffer` in
+    /// the others.
     fn extension(&mut self, is_fixed: bool) -> Result<Token<'a>, MsgPackError> {
         let head = complete(decode::read_ext_meta(&mut self.rest))?;
         match (head.typeid.cast_unsigned(), self.take(head.size)?) {

@@ -347,7 +347,7 @@ fn dates_are_those_of_javascript() {
 }
 
 #[test]
-fn a_marked_date_is_its_text_in_json_and_returns_in_its_extension() {
+fn a_marked_date_is_iso_text_in_json_and_converts_back_to_its_msgpack_extension() {
     let cases = [
         ("d700000000e8d4a51000", "2001-09-09T01:46:40.000Z"),
         ("d6ff3b9aca00", "2001-09-09T01:46:40.000Z"),

@@ -64,8 +64,8 @@ impl Ids {
         }
     }
 
-    /// All remembered ids. A numbered one gets its room from `rooms`, or else a key that stands for that room in
-    /// [`Ids::record`].
+    /// All remembered ids, with their rooms. A numbered id stores only a hash of its room. If `rooms` has no room with
+    /// that hash, the id gets a placeholder key that [`Ids::record`] understands.
     pub(crate) fn recorded<'a>(
         &self,
         rooms: impl Iterator<Item = &'a RoomKey>,
@@ -112,7 +112,7 @@ fn parse(id: &str) -> Option<(&str, u64)> {
     Some((source, number.parse().ok().filter(|_| !number.starts_with(['0', '+']))?))
 }
 
-/// A hash of a room. No real room has an empty namespace, so such a key carries the hash itself.
+/// A hash of a room. A key with an empty namespace is a placeholder from [`Ids::recorded`], whose name is the hash.
 fn tag(room: &RoomKey) -> u32 {
     let carried = if room.namespace().is_empty() { room.room().parse().ok() } else { None };
     carried.unwrap_or_else(|| u32::try_from(xxhash_rust::xxh3::xxh3_64(room.as_bytes()) >> 32).unwrap_or(0))
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_resubmission_is_new_once_and_a_flood_evicts_only_the_oldest_ids() {
+    fn an_id_that_arrives_out_of_order_is_remembered_and_a_flood_evicts_only_the_oldest_ids() {
         let (mut ids, room, now) = (Ids::default(), RoomKey::new("/", "a"), clock::now());
         (1..=500).filter(|n| *n != 100).for_each(|n| ids.record(&room, &id(n), at(n), now));
         assert_eq!(ids.position_of(&room, &id(100), now), None);
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn two_minutes_of_3000_events_a_second_to_ever_new_rooms_take_less_than_8_mib() {
         let (mut ids, now) = (Ids::default(), clock::now());
-        // One slot's part, and a sweep's interval more.
+        // One slot's share of the events in 136 s: the window, plus the interval between two sweeps.
         for n in 0..136 * 3_000 / u64::from(crate::SLOTS) {
             let time = now + Duration::from_millis(n * 1_365);
             ids.record(&RoomKey::new("/", &format!("job:{n}")), &id(1 + n * 4_096), at(n), time);

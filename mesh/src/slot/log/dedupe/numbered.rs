@@ -1,19 +1,20 @@
-//! The positions of publishes that their sources have numbered, each until a time.
+//! Remembers the log position of each recent publish by its source and sequence number, until its expiry time.
 //!
-//! A high-water mark would not do, because a publish can be resent after later ones, and needs its own position.
+//! A high-water mark is not enough: a publish can be resent after later ones, and must get its original position.
 //!
-//! Invariant: the newest `MAX` publishes stay until their times. Beyond a margin, older ones are evicted early.
+//! Invariant: the newest `MAX` publishes stay until they expire. Older ones are evicted early once there are more than
+//! `MARGIN` of them.
 
 use std::{borrow::Borrow, time::Instant};
 
 use super::rows::Rows;
 use crate::slot::log::Position;
 
-/// The publishes of one slot that are never evicted early.
+/// The number of a slot's newest publishes that stay until they expire.
 pub(super) const MAX: usize = 16_384;
 /// An early eviction visits every row, so it removes this many at once.
 const MARGIN: usize = MAX / 8;
-/// The column of a row's time.
+/// The column of a row that holds its expiry time.
 const UNTIL: usize = 4;
 
 /// What is remembered of a publish.
@@ -37,7 +38,7 @@ pub(super) struct Numbered<S> {
     /// Sorted by source.
     sources: Vec<(S, Rows<5>)>,
     len: usize,
-    /// The rows' times count from here, in milliseconds.
+    /// The origin of the rows' expiry times, which are in milliseconds.
     began: Option<Instant>,
 }
 
@@ -48,7 +49,7 @@ impl<S> Default for Numbered<S> {
 }
 
 impl<S: Ord> Numbered<S> {
-    /// With `now`, a publish whose time has passed is not found, even if it has not been evicted yet.
+    /// Finds a publish. With `now`, one that has expired is not found, even if it has not been evicted yet.
     pub(super) fn get<Q: Ord + ?Sized>(&self, source: &Q, number: u64, now: Option<Instant>) -> Option<Remembered>
     where
         S: Borrow<Q>,
@@ -57,7 +58,7 @@ impl<S: Ord> Numbered<S> {
         now.is_none_or(|now| self.millis(now) < row[UNTIL]).then(|| Remembered::of(row))
     }
 
-    /// A publish that is still remembered keeps its original time.
+    /// Remembers a publish until `until`. One that is still remembered keeps its original expiry time.
     pub(super) fn record<Q: Ord + ToOwned<Owned = S> + ?Sized>(
         &mut self,
         source: &Q,
@@ -96,7 +97,7 @@ impl<S: Ord> Numbered<S> {
         self.retain_rows(|source, _| keeps(source));
     }
 
-    /// `heap` returns the bytes that a source has allocated.
+    /// The bytes in use. `heap` returns those that a source has allocated.
     pub(super) fn memory(&self, heap: impl Fn(&S) -> usize) -> usize {
         let rows: usize = self.sources.iter().map(|(source, rows)| heap(source) + rows.memory()).sum();
         rows + self.sources.capacity() * size_of::<(S, Rows<5>)>()

@@ -34,7 +34,7 @@ impl<const N: usize> Chunk<N> {
         }
         (self.last, self.count) = (row, self.count + 1);
         if self.count == CHUNK_ROWS {
-            // A copy returns the whole growth buffer to the allocator.
+            // Copy to an exact allocation, so that the allocator gets the whole oversized buffer back.
             self.bytes = self.bytes.as_slice().to_vec();
         }
     }

@@ -76,7 +76,7 @@ impl SlotLog {
         self.rooms.shrink_to(2 * self.rooms.len());
     }
 
-    /// On a copy: takes the watermark of a backfill, unless a room of that backfill has been evicted above it.
+    /// On a copy: adopts the watermark of a backfill, or a higher one if this node has evicted a room above it.
     pub(crate) fn import_watermark(&mut self, watermark: u64) {
         self.watermark = watermark.max(self.evicted_upto);
     }
@@ -106,7 +106,8 @@ impl SlotLog {
     }
 }
 
-/// A record without a frame serves members. It ends with the first sweep after they have left.
+/// Whether memory pressure may evict a room's record. One without a frame exists only for its members, and the first
+/// sweep after they have left removes it.
 fn is_evictable(key: &RoomKey, room: &SlotRoom, limits: &Limits) -> bool {
     room.newest_ms > 0 && !room.is_occupied() && room.last_assigned == room.last && limits.is_evictable(key)
 }

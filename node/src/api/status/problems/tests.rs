@@ -95,7 +95,7 @@ fn the_metric_leaves_out_what_a_peer_counts_itself() {
 }
 
 #[test]
-fn the_probe_of_an_older_node_gives_its_own_problems() {
+fn the_problems_of_a_node_of_0_7_0_are_derived_from_its_readiness_probe() {
     let Facts { cluster, workers, .. } = serde_json::from_value(healthy()).unwrap();
     let readiness = json!({"ok": false, "checks": [
         {"name": "listening", "ok": true},

@@ -58,7 +58,7 @@ fn a_possible_ticket_matters_only_if_a_guard_sees_it() {
 }
 
 #[test]
-fn only_a_cookie_that_the_client_lacks_keeps_a_session() {
+fn only_a_new_cookie_keeps_a_session_from_moving() {
     for (lines, is_new) in [(&["a=1; Max-Age=60"][..], false), (&["a=1", "b=3"], true), (&["c=1; Path=/api"], true)] {
         let headers = lines.iter().map(|line| (header::SET_COOKIE, line.parse().unwrap())).collect();
         let acceptance = Acceptance { headers, findings: Some(guarded()) };

@@ -40,7 +40,7 @@ impl Gateway {
         }
         let graceful = connection.session.graceful_close_reason();
         connection.session.handle_timeout(now);
-        // A polling session may now wait for a client that has not fetched the close packet. Its worker must not.
+        // A polling session may now wait for its client to fetch the close packet. Notify the worker at once.
         match graceful.filter(|_| !connection.session.is_closing_gracefully() && !connection.session.is_closed()) {
             Some(reason) => closing::close(self, key, reason, now),
             None => self.drive(key, now),

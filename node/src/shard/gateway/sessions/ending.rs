@@ -46,7 +46,8 @@ impl Gateway {
         self.close_session(key, reason, now);
     }
 
-    /// Ends a session whose latest message was rejected. Earlier ones may still wait, which a stock server has handled.
+    /// Ends a session whose latest message was rejected. Its earlier, queued messages may still be processed, as on a
+    /// stock server.
     pub(super) fn close_after_input(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         if lifecycle::keeps_input(reason) { self.close_session(key, reason, now) } else { self.close(key, reason, now) }
     }

@@ -10,8 +10,9 @@ use crate::{
     shard::context::Context,
 };
 
-/// The pause after a check, as a multiple of its duration. A check visits every room, but the caches of a few rooms can
-/// grow by a small container's free memory within the longest pause. Only a turn fills a cache, so no timer is set.
+/// The pause after a check, as a multiple of its duration, because a check visits every room. `PAUSE_MAX` is short,
+/// because a few caches can fill a small container in that time. Caches grow only while the event loop runs, so no
+/// timer is set.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);

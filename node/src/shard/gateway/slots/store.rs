@@ -31,7 +31,8 @@ use crate::{
     },
 };
 
-/// An older frame comes from a backfill, a sort or a backup, and may be the last copy of a stored message.
+/// Only a frame that is newer than this may be left out of the store. An older one comes from a backfill, a sort or a
+/// backup, and may be the last copy of a message.
 const NEW_FRAME_MS: u64 = 10_000;
 
 /// A shard's access to the store. Results arrive in the shard's mailbox.
@@ -86,7 +87,7 @@ impl StoreClient {
             return false;
         }
         let (settings, room) = (self.context.settings(), &frame.room);
-        // A value replaces the previous one, which would otherwise be sent in its place.
+        // Always store a retained event of a known room, or new members would get the outdated one.
         let spares_known = storing == Storing::KnownRooms || value_log::parse(room.room()).is_some();
         settings.policy.is_replay_room(room)
             && frame.revision() == 0

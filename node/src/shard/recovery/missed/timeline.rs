@@ -97,7 +97,7 @@ mod tests {
     use crate::worker::journal::Effect;
 
     #[test]
-    fn an_entry_with_the_later_time_of_another_node_delays_none_of_its_successors() {
+    fn an_entry_with_a_late_time_from_another_node_does_not_delay_the_entries_after_it() {
         let entry = |(source, position, time_us)| Entry {
             source,
             position,

@@ -302,7 +302,8 @@ impl Connections {
         {
             return Some(now + MOVING_RETRY);
         }
-        // A stock server may have replied to the CONNECT by now, because it has no link to cross.
+        // Hold a DISCONNECT whose CONNECT has no reply yet. A stock server, which has no link to cross, may have
+        // replied by now.
         let is_early = matches!(input, Input::Packet(Packet::Disconnect { nsp }) if owned.has_reserved(nsp));
         let lacks_credit = !link.has_credit() && !link.has_ended();
         let held = limiter.time_held(is_early || lacks_credit, now)?;

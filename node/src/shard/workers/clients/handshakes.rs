@@ -97,7 +97,7 @@ impl<'a> Handshaker<'a> {
         Some((id, decided))
     }
 
-    /// Keeps the refusal of a handshake out of its worker's record, because another node has accepted the client.
+    /// Keeps a refusal of this handshake out of the worker's statistics, because another node has accepted the client.
     pub(crate) fn mark_repeated(&mut self, id: ConnId) {
         self.state.offered.get_mut(&id).into_iter().for_each(|handshake| handshake.is_repeated = true);
     }

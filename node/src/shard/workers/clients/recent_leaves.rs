@@ -14,10 +14,10 @@ use crate::formats::conn_key::ConnKey;
 
 /// How long after a DISCONNECT a packet counts as sent together with it.
 const KEPT_FOR: Duration = Duration::from_secs(1);
-/// Few are needed, because a shard handles the packets of one read without a break.
+/// The most leaves to remember. Few are needed, because a shard handles the packets of one read without a break.
 const ENTRIES_MAX: usize = 32;
 
-/// Oldest first.
+/// The connection, the namespace and the expiry time of each leave, oldest first.
 #[derive(Default)]
 pub(crate) struct RecentLeaves(VecDeque<(ConnKey, ByteString, Instant)>);
 

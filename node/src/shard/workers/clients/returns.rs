@@ -1,4 +1,5 @@
-//! Which sockets of a connection belong to a client that has reconnected, and so already shows old events.
+//! Which sockets of a connection belong to a client that has reconnected. Such a client already has old events, which a
+//! replay must not repeat.
 
 use std::time::{Duration, Instant};
 
@@ -14,28 +15,28 @@ use crate::{
     },
 };
 
-/// The joins of the handlers that begin within this time of a returning socket's admission restore its rooms.
+/// If a handler begins within this time after a reconnected socket's admission, its joins count as rejoins.
 const REJOIN_WINDOW: Duration = Duration::from_secs(5);
-/// A worker counts a handler as running for at most so long.
+/// The longest time for which a worker counts a handler as running.
 const HANDLER_MAX: Duration = Duration::from_secs(10);
-/// After this time, the replays of those joins have ended.
+/// How long a new session keeps the positions from the client's previous token: until the rejoins' replays end.
 pub(crate) const INHERITED_FOR: Duration = REJOIN_WINDOW.saturating_add(HANDLER_MAX).saturating_add(Replay::WAIT_MAX);
 
 /// How much of a replay a join needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     All,
-    /// What follows the positions that the socket's session has inherited.
+    /// Only the events after the positions in the client's previous token.
     Rest,
-    /// The client has reconnected, and no token shows what it has.
+    /// No events: the client has reconnected, but no token shows which ones it has.
     Nothing,
 }
 
 #[derive(PartialEq, Eq)]
 enum State {
-    /// The application has a field `pid` in `auth`, which would replace a marked pid.
+    /// The application uses the field `pid` of `auth` itself, so the node cannot give the client a pid.
     OwnPid,
-    /// Has the positions for the socket's next session, if its client had one before.
+    /// The socket awaits its admission. Holds the positions for its new session, if the client had a session before.
     Entering(Option<Positions>),
     Admitted {
         at: Instant,
@@ -58,7 +59,8 @@ impl Returns {
                 Some(RecoveryIntent::Recover { token: Some(token), .. }) => {
                     State::Entering(Positions::from_token(&token).map(|token| shown::inherit(&token)))
                 }
-                // Such a client has received no event, unless its token is one that only workers read.
+                // Without a token the client has received no event, unless the pid is a worker's: a node cannot read
+                // those tokens.
                 Some(RecoveryIntent::Recover { pid, token: None }) => {
                     State::Entering((!is_workers_pid(&pid)).then(Positions::default))
                 }
@@ -82,7 +84,7 @@ impl Returns {
         positions
     }
 
-    /// For a join by a handler that `began` at this time.
+    /// How much of a replay a join needs, if the handler that joins `began` at this time.
     pub(crate) fn need(&self, socket: &SocketRef, began: Instant) -> Need {
         match self.state(socket) {
             Some(State::Admitted { at, need }) if began < *at + REJOIN_WINDOW => *need,
@@ -118,7 +120,7 @@ mod tests {
     };
 
     #[test]
-    fn only_a_readable_token_and_a_new_session_give_a_returning_client_a_replay_in_its_first_five_seconds() {
+    fn a_reconnected_client_gets_a_replay_in_its_first_five_seconds_only_with_a_readable_token_and_a_new_session() {
         let (pid, token) = (recovery::pid([7; 16]), Positions::from_iter([(9, 4)]).to_token());
         let rows = [
             (json!({}), true, Need::All),

@@ -1,7 +1,7 @@
 //! The sessions that the cluster holds for the workers' sockets.
 //!
-//! They use the records, claims, tokens and fan-out of built-in rooms. In addition, a record has a trail through the
-//! workers' operations, which the nodes' journals hold.
+//! They use the records, claims, tokens and fan-out of built-in rooms. In addition, a record has a `Trail`: the
+//! session's positions in the workers' operations, which the nodes' journals hold.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -78,7 +78,7 @@ pub(crate) struct Sessions {
     pub(crate) attempts: Attempts,
     pub(crate) connects: Connects,
     pub(crate) announcements: Announcements,
-    /// The sockets whose records have changed in this turn.
+    /// The sockets whose records have changed in this iteration of the event loop.
     unwritten: Vec<SocketRef>,
     waiters: Vec<Waiter>,
 }

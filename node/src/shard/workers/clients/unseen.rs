@@ -1,7 +1,8 @@
 //! The `JOINED` and `LEFT` frames that a connection's worker has not confirmed with `SEEN`.
 //!
-//! The worker applies such a report after the joins and leaves that it has sent meanwhile, although those reach the node
-//! later. The node takes the worker's order, which is also that of a stock server, so both end with the same rooms.
+//! Such a frame *reports* a change of rooms that the worker did not request. The worker applies it after the joins and
+//! leaves that it has sent meanwhile, although those reach the node later. The node follows the worker's order, which
+//! is also that of a stock server, so both end with the same rooms.
 //!
 //! Invariant: each report is on its way to the worker, or its `SEEN` is on the way back. So the link's bounds apply.
 
@@ -83,7 +84,8 @@ impl Unseen {
         Some(self.0.get(&key)?.rooms.get(room)?.at_worker)
     }
 
-    /// Puts a change of the worker before the room's unconfirmed reports, if it has any. Returns what they lead to.
+    /// Orders a join or leave of the worker before the room's unconfirmed reports. Returns the membership after all of
+    /// them, or `None` if the room has no such report.
     pub(crate) fn precede(&mut self, key: ConnKey, room: &RoomKey, step: Step) -> Option<Member> {
         let Room { at_worker, steps } = self.0.get_mut(&key)?.rooms.get_mut(room)?;
         *at_worker = at_worker.after(step);

@@ -85,7 +85,8 @@ impl<'a> Selector<'a> {
         })
     }
 
-    /// The members of a target's excepted rooms, and those that have its only room with the other type.
+    /// The members of a target's excepted rooms. If the target is the single room 7, also those that are only in "7",
+    /// and the reverse.
     pub(crate) fn excluded(self, target: &Target) -> Keys {
         let only = target.types.of(Part::Rooms, &target.rooms).next().filter(|_| target.rooms.len() == 1);
         let foreign = only.and_then(|(name, kind)| self.foreign(&target.namespace, name, kind));

@@ -1,4 +1,4 @@
-//! The joins that wait for their room's past: the old events of `replay.events`, the values of `replay.retain`, or both.
+//! The joins that wait for their room's stored events: those of `replay.events`, of `replay.retain`, or both.
 //!
 //! A connection has at most one wait in a room. `replays` and `values` each keep their part of a wait, and the reads
 //! that serve it.
@@ -26,22 +26,23 @@ use crate::{
     shard::socket_ref::SocketRef,
 };
 
-/// The time after a socket's handlers in which its page can mount or clear the list that shows the events.
+/// The delay between the end of a socket's handlers and its replay, in which the web page can mount or clear the list
+/// that shows the events.
 const PAGE_DELAY: Duration = Duration::from_millis(250);
 
 /// One connection's wait in one room.
 struct Wait {
-    /// Absent until the join, which follows the worker's announcement.
+    /// `None` from the worker's `AWAIT_REPLAY` until the join that follows it.
     socket: Option<SocketRef>,
     began: Instant,
     /// How long the joining handler had run by then.
     handler_age: Duration,
-    /// Absent while the socket's handlers run.
+    /// When the stored events may be sent. `None` while the socket's handlers run.
     due: Option<Instant>,
     replay: Option<PendingReplay>,
     /// The values that the socket still lacks. Absent if it waits for none.
     lacking: Option<Names>,
-    /// The values that it no longer lacks, until the connection has those of all its rooms.
+    /// The values that have been read or sent live. They stay until the connection has those of all its rooms.
     found: Vec<Found>,
 }
 
@@ -89,7 +90,7 @@ impl JoinWaits {
         self.by_connection.entry(key).or_default().push(room.clone());
     }
 
-    /// When the handler began that has made a connection's join.
+    /// The start time of the handler that has made a connection's join.
     pub(crate) fn handler_began(&self, room: &RoomKey, key: ConnKey) -> Option<Instant> {
         self.get(room, key).and_then(|wait| wait.began.checked_sub(wait.handler_age))
     }
@@ -115,7 +116,7 @@ impl JoinWaits {
         self.rooms.iter().flat_map(|(name, room)| room.waits.iter().map(move |(key, wait)| (name, *key, wait)))
     }
 
-    /// Must follow the end of either part of a wait.
+    /// Removes a wait that needs neither a replay nor values any more. Must follow the end of either.
     fn remove_if_ended(&mut self, name: &RoomKey, key: ConnKey) {
         let Some(room) = self.rooms.get_mut(name) else { return };
         if room.waits.get(&key).is_none_or(|wait| wait.replay.is_some() || wait.lacking.is_some()) {

@@ -172,7 +172,7 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         }
         Action::Membership { namespace, change } => typed_keys(namespace, change.rooms()).collect(),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
-        // It changes whom the worker's bulk operations on these rooms select.
+        // A `SEEN` changes which sockets the worker's bulk operations on these rooms select.
         Action::Seen => connections.unseen().oldest(key).to_vec(),
         Action::Write { .. }
         | Action::AwaitReplay { .. }

@@ -14,7 +14,7 @@ use crate::{formats::maps::HashMap, worker::values::Write};
 
 /// The time between two attempts.
 const RETRY: Duration = Duration::from_millis(250);
-/// After a log's writes have failed for so long, they become removals. A failover takes less.
+/// Once a log's writes have failed for this long, the shard tries to remove its value instead. A failover takes less.
 const VALUE_PATIENCE: Duration = Duration::from_secs(10);
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(30);
 /// The least time between two removals in a row. The later one is for a value that another node has stored meanwhile.
@@ -24,7 +24,7 @@ const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) enum ValueRequest {
     /// A read for the sockets that have joined the room.
     Read(ValueRead),
-    /// A read that shows whether the log has its last event.
+    /// A read that checks whether the log has the last event that this node has received for it.
     Check(RoomKey),
     Write(RoomKey),
     /// The write of a replaced event's idempotency key, whose outcome changes nothing.
@@ -54,7 +54,7 @@ struct Log {
 }
 
 impl Log {
-    /// Keeps the newer of this write and the waiting one. Returns the key of the other.
+    /// Queues the newer of this write and the waiting one. Returns the message for the other's idempotency key, if any.
     fn offer(&mut self, write: Write) -> Option<Publish> {
         let is_newer = self.next.as_ref().is_none_or(|next| next.time_us() <= write.time_us());
         let replaced = if is_newer { self.next.replace(write)? } else { write };
@@ -80,13 +80,13 @@ impl Log {
     }
 }
 
-/// The end of an attempt.
+/// The outcome of an attempt to write.
 #[derive(Default)]
 pub(crate) struct Attempt {
     pub(crate) requests: Vec<Request>,
-    /// The log has taken no write for too long, and keeps an outdated value.
+    /// The log's writes have failed for too long, so the shard gives up, and the log keeps an outdated value.
     pub(crate) is_given_up: bool,
-    /// The key of the failed write, if a newer one has replaced it.
+    /// The message for the idempotency key of the failed write, if a newer one has replaced it.
     pub(crate) key: Option<Publish>,
 }
 
@@ -99,14 +99,15 @@ impl ValueWrites {
         self.0.is_empty()
     }
 
-    /// Adds a write. Returns the key of a write that is thereby replaced. [`ValueWrites::start`] must follow.
+    /// Adds a write. Returns the message for the idempotency key of a write that it replaces. [`ValueWrites::start`]
+    /// must follow.
     pub(crate) fn push(&mut self, write: Write, request: Option<Request>) -> Option<Publish> {
         let log = self.0.entry(write.log().clone()).or_default();
         log.requests.extend(request);
         log.offer(write)
     }
 
-    /// Takes the reply to a log's message. [`ValueWrites::start`] must follow.
+    /// Handles the reply to a log's write. [`ValueWrites::start`] must follow.
     pub(crate) fn complete(&mut self, key: &RoomKey, is_stored: bool, now: Instant) -> Attempt {
         let Some(log) = self.0.get_mut(key) else { return Attempt::default() };
         let Some((write, requests)) = log.in_flight.take() else { return Attempt::default() };
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_value_is_repeated_then_removed_and_then_given_up() {
+    fn a_failed_write_is_retried_then_becomes_a_removal_and_is_finally_given_up() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
         push(&mut writes, write(1, None, Some("1")), start);
         assert!(!writes.complete(&log(), false, start).is_given_up && writes.start(&log(), start).is_none());

@@ -93,7 +93,7 @@ impl<'a, G: Host> Restorer<'a, G> {
         self.attempt(socket).map(drop)
     }
 
-    /// Has the worker's middleware find the client's user. The reply fails if the attempt has ended.
+    /// Requests the client's user from the worker's middleware. The reply fails if the attempt has ended.
     pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
         let (to, reply) = oneshot::channel();
         let Workers { connections, sessions, .. } = self.gateway.workers_mut();

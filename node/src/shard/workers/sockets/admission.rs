@@ -90,7 +90,7 @@ impl<'a, G: Host> Admission<'a, G> {
             let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);
             if let Some(inherited) = inherited.filter(|positions| !positions.is_empty()) {
                 session.positions = inherited;
-                // That checkpoint drops them from the token.
+                // That checkpoint drops the inherited positions from the token.
                 self.gateway.schedule_checkpoint(self.now + INHERITED_FOR, socket);
             }
             let mut tracker = Tracker::new(self.gateway, self.now);

@@ -1,4 +1,4 @@
-//! Decides what a join or a leave makes of a socket's membership, and reports those of other senders to its worker.
+//! Applies joins and leaves to a socket's memberships, and reports to its worker those that others have requested.
 //!
 //! Invariant: once a worker has read its link, and the node has read the worker's, both list the same rooms for a socket.
 
@@ -29,7 +29,7 @@ use crate::{
 pub(crate) struct Changes<'a, G> {
     gateway: &'a mut G,
     socket: &'a SocketRef,
-    /// Whether its worker tells the room 7 from the room "7".
+    /// Whether its worker distinguishes the room 7 from the room "7".
     has_types: bool,
     now: Instant,
 }
@@ -65,7 +65,7 @@ impl<'a, G: Host> Changes<'a, G> {
         self.report(report);
     }
 
-    /// Must precede a join or leave of the HTTP API, which has no type.
+    /// Reports a join or leave of the HTTP API, which has no room type, to the worker. Must precede that change.
     pub(crate) fn note_external(&mut self, room: RoomKey, joins: bool) {
         let (step, before) = (Step { joins, kind: None }, member(self.gateway, self.socket, &room));
         Membership::new(self.gateway, self.now).replace_mark(self.socket, &room, before, before.after(step));
@@ -109,7 +109,8 @@ impl<'a, G: Host> Changes<'a, G> {
         membership.set(self.socket, &room, before, after);
     }
 
-    /// Leaves out the rooms that have not changed. The worker may be sending the opposite change, which then counts.
+    /// Reports changes to the worker. It omits the rooms that have not changed, so that an opposite change which the
+    /// worker is just sending stays in effect.
     fn report(&mut self, mut report: Vec<Reported>) {
         report.retain(|it| it.before.after(it.step) != it.before);
         self.gateway.workers_mut().connections.notify_rooms(self.socket, report);
@@ -118,10 +119,11 @@ impl<'a, G: Host> Changes<'a, G> {
 
 /// The connections that a bulk operation changes.
 pub(crate) struct Selection {
-    /// In a join or a leave, the sender's tables decide for its own sockets.
+    /// The selected connections. In a join or a leave, the sender's view of the rooms decides for its own sockets.
     pub(crate) selected: Keys,
-    /// The sender's own connections that it selects after reports that the sender has not read. A worker on another
-    /// machine can learn of a report's cause first, so the node applies the operation like that of another sender.
+    /// The sender's own connections that have an unconfirmed `JOINED` or `LEFT`, and that the node's view selects. A
+    /// worker on another machine can learn of such a change before it reads the frame, so the node applies the
+    /// operation to them like that of another sender.
     pub(crate) crossed: Vec<ConnKey>,
 }
 

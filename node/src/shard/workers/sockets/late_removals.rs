@@ -44,7 +44,7 @@ pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instan
 
 /// Closes the connections that a sender's overdue removals would change, or all if those are unknown.
 ///
-/// The first removal that changes a socket finds the rooms that it has now, so each is examined against those.
+/// Each removal is tested against the sockets' present rooms, because the first one that changes a socket finds those.
 pub(crate) fn handle_overdue(
     gateway: &mut impl Host,
     sender: Option<LinkId>,
@@ -92,7 +92,7 @@ fn changed_by(gateway: &impl Host, sender: Option<LinkId>, bulk: &Bulk) -> Keys 
     keys
 }
 
-/// The connections of the sockets that notices name, and whose `ADMIT` is late too.
+/// The connections of the sockets that these removals name by id, and whose `ADMIT` has not arrived either.
 fn unadmitted(gateway: &impl Host, removals: &[Arc<Bulk>]) -> Vec<ConnKey> {
     let ids = HashSet::from_iter(removals.iter().filter(|bulk| bulk.is_notice()).flat_map(|bulk| &bulk.target.rooms));
     let connections = &gateway.workers().connections;

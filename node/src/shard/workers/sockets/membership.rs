@@ -55,7 +55,7 @@ pub(crate) struct Membership<'a, G> {
     now: Instant,
 }
 
-/// How the node has a socket in a room.
+/// A socket's membership in a room, as this node's tables have it.
 pub(super) fn member(gateway: &impl Host, socket: &SocketRef, room: &RoomKey) -> Member {
     if socket.socket == room.room() {
         return gateway.selector().namesake(room).map_or(Member::No, |_| Member::Untyped);
@@ -68,14 +68,15 @@ impl<'a, G: Host> Membership<'a, G> {
         Membership { gateway, now }
     }
 
-    /// A membership now, and after a change of the socket's worker. The worker's unseen reports count as later changes.
+    /// The membership before and after a join or leave by the socket's worker. The `JOINED` and `LEFT` frames that the
+    /// worker has not confirmed count as later changes.
     pub(super) fn resolve_own(&mut self, socket: &SocketRef, room: &RoomKey, step: Step) -> (Member, Member) {
         let before = member(self.gateway, socket, room);
         let crossed = self.gateway.workers_mut().connections.unseen_mut().precede(socket.key, room, step);
         (before, crossed.unwrap_or_else(|| before.after(step)))
     }
 
-    /// Changes a membership that is `before`.
+    /// Changes a membership from `before` to `after`.
     pub(super) fn set(&mut self, socket: &SocketRef, room: &RoomKey, before: Member, after: Member) {
         let (is_in, is_own_room) = (after != Member::No, socket.socket == room.room());
         if is_own_room {
@@ -333,7 +334,7 @@ impl<'a, G: Host> Membership<'a, G> {
         join.link.send_error(join.request, why.code.as_str(), &why.message);
     }
 
-    /// Gives a join with history its type. Returns false if a removal has crossed the join.
+    /// Records the room type of a join with history. Returns false if a `LEFT` that the worker has not read undoes it.
     fn admits(&mut self, room: &RoomKey, HistoryJoin { socket, range, .. }: &HistoryJoin) -> bool {
         let (before, after) = self.resolve_own(socket, room, Step { joins: true, kind: range.kind });
         self.replace_mark(socket, room, before, after);

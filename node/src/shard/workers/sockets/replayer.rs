@@ -71,7 +71,7 @@ pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
         if result == ReplayResult::Sent { replayer.finish(key, &[]) } else { replayer.cancel(key, result) }
     }
     for room in gateway.workers().waits.unread(now) {
-        // A newcomer has yet to receive some messages since its join, which would count as old ones.
+        // A member whose subscription is incomplete still lacks live messages, which a read would return as old ones.
         if gateway.workers().newcomers.of(&room).is_none() {
             let mut replayer = Replayer::new(gateway, &room, now);
             replayer.read(replayer.needed() + LOOK_BACK as usize);
@@ -173,7 +173,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Must follow each plain join. The subscription of a newcomer also serves as its probe.
+    /// Decides what a new member waits for. Must follow each join without history. If the shard first has to subscribe
+    /// to the room (`is_newcomer`), that subscription also serves as the probe.
     pub(crate) fn note_join(&mut self, socket: &SocketRef, is_newcomer: bool) {
         if !self.gateway.workers().waits.has_replays(self.room) {
             return;
@@ -216,7 +217,7 @@ impl<'a, G: Host> Replayer<'a, G> {
     /// Handles a read of `count` messages as the probe of the sockets that have joined since the last one. Its frames
     /// from the index `past` on will be delivered live.
     pub(super) fn complete_probe(&mut self, count: usize, history: &History, past: usize) {
-        // A newcomer has yet to receive some messages since its join, which would count as old ones.
+        // A member whose subscription is incomplete still lacks live messages, which this read would count as old ones.
         if self.gateway.workers().newcomers.of(self.room).is_some() {
             return;
         }
@@ -306,7 +307,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Makes a session's token cover a room's `old` events, all of which its page now has, or has sent itself.
+    /// Makes a session's token cover a room's `old` events, which the client has now received or has sent itself.
     fn note_shown(&mut self, socket: &SocketRef, history: &History, old: &[&Frame]) {
         let members = self.gateway.members();
         let Some(newest) = old.last().filter(|_| members.is_in(socket, self.room.room())) else { return };
@@ -358,7 +359,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         self.gateway.subscribe(subscription, Want::Last(u32::try_from(count).unwrap_or(u32::MAX)), self.now);
     }
 
-    /// A room also stores what the HTTP API and the Redis bridge send, whatever its name and its exceptions.
+    /// Whether a stored message belongs in a replay. A room also stores every event of the HTTP API and the bridge.
     fn is_replayed(&self, frame: &Frame) -> bool {
         let (context, config) = (&self.gateway.env().context, &self.gateway.env().settings.config.replay);
         context.workers.replay_names().selects(config, &frame.payload)

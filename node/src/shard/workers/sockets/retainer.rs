@@ -38,10 +38,10 @@ use crate::{
     },
 };
 
-/// For so long after an event, a log without a value may be about to get it. Later it counts as erased.
+/// How long after an event a log without a value may still receive it. Later, the value counts as erased.
 const FIRST_WRITE_MAX: Duration = Duration::from_secs(10);
 
-/// Must follow a join that its worker has announced.
+/// Makes a new member wait for the room's values. Must follow a join that its worker has announced.
 pub(crate) fn note_join(gateway: &mut impl Host, room: &RoomKey, socket: &SocketRef) {
     let settings = &gateway.env().settings;
     let names = settings.config.replay.retain.len();
@@ -56,7 +56,7 @@ pub(crate) fn note_leave(gateway: &mut impl Host, room: &RoomKey, socket: &Socke
     }
 }
 
-/// Must precede the delivery of a worker's broadcast.
+/// Records a live event with a retained name, so that no older value follows it. Must precede its delivery.
 pub(crate) fn note_broadcast(gateway: &mut impl Host, Broadcast { target, packet, .. }: &Broadcast, now: Instant) {
     if gateway.workers().waits.has_values()
         && let Some(name) = retained::index_of(&gateway.env().settings.config.replay, packet.frames())
@@ -78,7 +78,8 @@ pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     read_due(gateway, now);
 }
 
-/// Sends each event once, although several rooms may have it. One that the socket has follows an older one again.
+/// Sends each value once, even if several rooms have it. One that the socket has received is sent again only if an
+/// older one of its name has just been sent.
 fn send(gateway: &mut impl Host, delivery: &Delivery) {
     // For each socket and name: the time of the last event, and whether this call has sent any.
     let mut last = BTreeMap::new();
@@ -97,7 +98,7 @@ fn send(gateway: &mut impl Host, delivery: &Delivery) {
 
 fn read_due(gateway: &mut impl Host, now: Instant) {
     let workers = gateway.workers_mut();
-    // A newcomer has yet to receive some events since its join, which may be older than the value.
+    // A member whose subscription is incomplete still lacks live events, which may be older than the value.
     for (room, names) in workers.waits.begin_rounds(|room| workers.newcomers.of(room).is_none(), now) {
         let retained = gateway.env().settings.config.replay.retain.iter().enumerate();
         let lacked = retained.filter(|(name, _)| names & 1 << name != 0);

@@ -29,7 +29,7 @@ pub(crate) enum Ending {
 /// A connection that belongs to a worker.
 pub(crate) struct Owned {
     pub(crate) id: ConnId,
-    /// Its worker or, while it is held, the last one.
+    /// The link of its worker or, while it waits for a new one, of the last.
     pub(crate) link: Arc<Link>,
     /// The sockets whose CONNECT the worker has not decided on, oldest first.
     pub(crate) reserved: ThinVec<SocketRef>,

@@ -1,4 +1,4 @@
-//! The part of a wait that is for a replay, with the live events of its room that must follow that replay.
+//! The joins that wait for a replay, and the live events that are withheld from them until that replay has been sent.
 //!
 //! Invariants:
 //! - A wait has every stored event that its socket would have received since the join, in order.
@@ -26,7 +26,8 @@ use crate::{
 
 /// Once the handlers have finished, a live event waits at least this long for the replay to be read.
 const WITHHELD_MAX: Duration = Duration::from_secs(3);
-/// For at most so long after a join, a worker's events wait until it is known whether the room has old ones.
+/// The longest time after a join for which a worker's events wait for the *probe*: a read that shows whether the room
+/// has anything to replay.
 const PROBE_MAX: Duration = Duration::from_millis(250);
 /// The most memory of a shard's waits and their events.
 const BYTES_MAX: usize = 64 << 20;
@@ -48,7 +49,7 @@ impl Budget {
     }
 }
 
-/// A part of `BYTES_MAX`, until it is dropped.
+/// Bytes that count towards `BYTES_MAX` until this is dropped.
 pub(super) struct Charge {
     total: Rc<Cell<usize>>,
     bytes: usize,
@@ -60,7 +61,7 @@ impl Drop for Charge {
     }
 }
 
-/// A live event. All waits of its rooms share it.
+/// A live event that must follow a replay. All waits of its rooms share it.
 pub(crate) struct Withheld {
     /// The id of its stored message, or empty.
     id: ByteString,
@@ -100,7 +101,7 @@ enum Past {
 /// The replay that one connection awaits in one room.
 pub(crate) struct PendingReplay {
     past: Past,
-    /// The client has reconnected, and its session's inherited positions narrow the replay.
+    /// The client has reconnected, so the replay omits the events that its previous token covers.
     is_returning: bool,
     withheld: Vec<Rc<Withheld>>,
     /// Events from before the join that were stored after a live one. Like a replay, they wait for the handlers.
@@ -156,7 +157,7 @@ impl Wait {
         self.joined().is_some_and(|(_, replay)| replay.past == Past::Unknown) && now < self.began + PROBE_MAX
     }
 
-    /// How the replay ends now without a read, if it does.
+    /// The result with which the replay ends now without a read, if it has timed out or has nothing to send.
     fn replay_result(&self, hold: Duration, now: Instant) -> Option<ReplayResult> {
         let replay = self.replay.as_ref()?;
         let most = if self.due.is_some() { hold.max(WITHHELD_MAX) } else { hold };
@@ -176,7 +177,7 @@ pub(super) struct RoomReplays {
     count: usize,
     /// One read serves all waits that are due when its reply arrives.
     is_reading: bool,
-    /// The connections that have joined since the last read, and whose past is unknown.
+    /// The connections that have joined since the last read, and so await a probe.
     unprobed: OwnSet<ConnKey>,
 }
 
@@ -216,7 +217,7 @@ impl JoinWaits {
         waits.filter_map(Wait::joined).map(|(socket, _)| socket)
     }
 
-    /// Those of them that have a withheld event, which the room's other broadcasts must not overtake.
+    /// The members of a room whose waits have a withheld event, which the room's other broadcasts must not overtake.
     pub(crate) fn held_back(&self, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
         let waits = self.rooms.get(room).filter(|room| room.replays.count > 0).into_iter().flat_map(|room| &room.waits);
         waits.filter(|(_, wait)| wait.joined().is_some_and(|(_, it)| !it.withheld.is_empty())).map(|(key, _)| *key)
@@ -245,7 +246,7 @@ impl JoinWaits {
         }
     }
 
-    /// Takes the connections for which a read must decide that. They count as having a past until [`Self::open`].
+    /// Takes the connections that await a probe. The room counts as having old events for each, until [`Self::open`].
     pub(crate) fn take_unprobed(&mut self, room: &RoomKey) -> Vec<ConnKey> {
         let mut keys = Vec::from_iter(self.rooms.get_mut(room).into_iter().flat_map(|it| it.replays.unprobed.drain()));
         keys.retain(|key| {
@@ -283,7 +284,7 @@ impl JoinWaits {
             .then(|| self.keep(frame.id.clone(), Message::of_frame(frame), 0, now));
         if let Some(replay) = self.replay_mut(&frame.room, key) {
             replay.late.extend(late);
-            // Otherwise the replay will be read, and have the event.
+            // Unless a live event has been delivered, the replay is still to be read, and will include this event.
             replay.past = if past == Past::Overtaken { past } else { Past::Some };
         }
         true
@@ -382,7 +383,7 @@ impl JoinWaits {
         self.get_mut(room, key)?.replay.as_mut()
     }
 
-    /// An event for this many waits.
+    /// Creates a withheld event that this many waits share, and charges its memory.
     fn keep(&self, id: ByteString, message: Message<'_>, waits: usize, now: Instant) -> Withheld {
         let Message { frames, volatile, stored, source } = message;
         let _charge = self.budget.charge(size_of::<Withheld>() + frames.len() + waits * size_of::<Rc<Withheld>>());

@@ -1,4 +1,4 @@
-//! The part of a wait that is for the values of `replay.retain`, and the reads of those.
+//! The joins that wait for the values of `replay.retain`, and the reads that fetch those values.
 //!
 //! Invariants:
 //! - A wait lacks a name until its socket is sent an event of that name in the room, whether a live one or the value.
@@ -19,11 +19,11 @@ use crate::{config::Replay, formats::conn_key::ConnKey, metrics::ReplayResult, s
 
 /// The time between two reads of a value that could not be read, or was not final.
 const RETRY: Duration = Duration::from_millis(100);
-/// For so long after a join, a value is read again. That outlasts a failover.
+/// How long after a join a failed read is retried. That is longer than a failover.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// For at most so long, a value waits for the others of its connection.
+/// The longest time for which a value waits for those of the connection's other rooms, to be sent in order.
 const ORDER_MAX: Duration = Duration::from_secs(1);
-/// The most waits of a shard, and the number of its reads in flight from which no further room is read.
+/// The most waits of a shard. With `READS_MAX` reads in flight, it begins those of no further room.
 const WAITS_MAX: usize = 1 << 17;
 const READS_MAX: usize = 256;
 
@@ -31,7 +31,7 @@ const READS_MAX: usize = 256;
 pub(crate) type Names = u64;
 
 impl Wait {
-    /// How the wait for values ends now, if it does. With `is_complete`, its connection lacks no value.
+    /// The result with which the wait for values ends now, if it does. `is_complete`: the connection lacks no value.
     fn values_result(&self, is_complete: bool, now: Instant) -> Option<ReplayResult> {
         match (self.lacking?, self.due) {
             (0, _) => (is_complete || self.began + PATIENCE <= now).then_some(ReplayResult::Sent),
@@ -61,7 +61,7 @@ impl Value {
 #[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) value: Rc<Value>,
-    /// The socket has it. It is sent again after an older value of another room.
+    /// The socket has received this event. It gets it again if an older one of another room is sent later.
     pub(crate) is_sent: bool,
     since: Instant,
 }
@@ -122,7 +122,7 @@ impl JoinWaits {
         self.values.waits > 0
     }
 
-    /// Makes a join's wait lack the first `names` names. Returns false if too many waits lack values.
+    /// Makes a join wait for the values of the first `names` names. Returns false if too many joins wait for values.
     pub(crate) fn await_values(&mut self, room: &RoomKey, key: ConnKey, names: usize) -> bool {
         if self.values.waits >= WAITS_MAX {
             return false;
@@ -134,7 +134,7 @@ impl JoinWaits {
         true
     }
 
-    /// Returns whether the connection was waiting for values.
+    /// Ends a connection's wait for the values of a room. Returns whether it was waiting.
     pub(crate) fn end_values(&mut self, room: &RoomKey, key: ConnKey) -> bool {
         let was_waiting = self.get_mut(room, key).is_some_and(|wait| {
             wait.found = Vec::new();
@@ -217,7 +217,7 @@ impl JoinWaits {
         reads
     }
 
-    /// Takes the result of one read. The last of a round passes the values to the room's waits.
+    /// Records the result of one read. After the room's last pending read, it passes the values to the room's waits.
     pub(crate) fn complete_read(&mut self, key: &RoomKey, name: usize, read: Read, now: Instant) {
         let (is_final, value) = match read {
             Read::Final(value) => (true, value.map(|value| self.share(value))),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn values_follow_the_handlers_oldest_first_and_never_a_live_event_of_their_name() {
+    fn values_are_sent_after_the_handlers_oldest_first_and_never_after_a_live_event_of_their_name() {
         let (mut waits, room, start) = (JoinWaits::default(), RoomKey::new("/", "a"), clock::now());
         let (socket, at) = (Requester::Program.socket_ref(), |ms| start + Duration::from_millis(ms));
         join(&mut waits, &room, &socket, 4, start);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_waits_a_second_for_a_slower_room_and_then_follows_that_room_s_older_one_again() {
+    fn a_value_waits_a_second_for_a_slower_room_and_is_sent_again_after_the_older_value_of_that_room() {
         let (mut waits, socket, start) = (JoinWaits::default(), Requester::Program.socket_ref(), clock::now());
         let [quick, slow] = ["quick", "slow"].map(|name| RoomKey::new("/", name));
         [&quick, &slow].into_iter().for_each(|room| join(&mut waits, room, &socket, 1, start));
