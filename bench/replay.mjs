@@ -1,7 +1,8 @@
-// `cargo xtask trial replay`: what `--replay` or `--retain` costs, and whether a crowd of joiners loses anything.
+// `cargo xtask trial replay`: what `--replay` or `--retain` costs, and whether clients lose events when many join at
+// once.
 //
-// One service has the flag and one has not. Both run at once, and get the same work in alternating slices, so a change in
-// the machine's speed affects both. The CPU time is that of the nodes and the applications together.
+// One service has the flag and one has not. Both run at once, and get the same work in alternating slices, so a change
+// in the machine's speed affects both. The CPU time is that of the nodes and the applications together.
 
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
@@ -20,7 +21,7 @@ const { values } = parseArgs({ options });
 const { instances, rounds, slices, joins, rooms } = Object.fromEntries(Object.entries(values).map(([name, value]) => [name, Number(value)]));
 const [CLIENTS, ROOM_SIZE, REPLAYED, PAYLOAD, RATIO_MAX] = [100, 10, 100, "x".repeat(128), 1.05];
 const [REPLAY, FLAG] = ["replay", values.flag].map((flag) => [`--${flag}`, "named"]);
-/** How often all clients join again, and the time in which their old events arrive. */
+/** How often all clients rejoin, and how long each rejoin has for the replayed events to arrive. */
 const [REJOINS, REJOIN_MS] = [20, 500];
 
 /** @typedef {{ service: Service, clients: WebSocket[] }} Side */

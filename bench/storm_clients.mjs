@@ -1,7 +1,7 @@
 // One of the client processes of storm.mjs, with the arguments URL and USERS.
 //
-// It sends `connected` once all its users are. It then sends their outcome, when each has lost its connection and is back or
-// has been refused.
+// It sends `connected` to its parent once all its users are connected. It sends the results when each user has lost its
+// connection, and has reconnected or been refused.
 
 import { once } from "node:events";
 import { io } from "socket.io-client";
@@ -21,7 +21,7 @@ while (clients.length < Number(users)) {
 }
 process.on("disconnect", () => process.exit());
 
-/** @type {Map<import("socket.io-client").Socket, number>} the time of each return, in Unix milliseconds */
+/** @type {Map<import("socket.io-client").Socket, number>} the time of each reconnect, in Unix milliseconds */
 const returns = new Map();
 for (const client of clients) client.once("connect", () => returns.set(client, Date.now()));
 process.send("connected");

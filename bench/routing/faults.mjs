@@ -1,4 +1,5 @@
-// What causal order costs the users of two healthy instances when the third has a fault, and what it leaves unordered.
+// Measures how long causal order delays the users of two healthy instances when the third has a fault, and which events
+// stay unordered.
 
 import assert from "node:assert/strict";
 import { Service, WAIT_MS } from "../../tests/support/service/service.mjs";

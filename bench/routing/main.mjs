@@ -23,7 +23,7 @@ const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
 /** Returns the rows of the table for clusters of this size. @param {number} size @returns {Promise<string[]>} */
 async function compare(size) {
   const create = (system, instances, build) => new Side(system, values.application, instances, build);
-  // Two builds differ little, so no other cluster runs beside them or between their turns.
+  // The difference between two builds is small, so no other cluster runs during or between their measurements.
   const sides = other ? [create("QUIC", size), create("QUIC", size, other)] : [create("QUIC", 1), ...Object.keys(SYSTEMS).map((it) => create(it, size))];
   try {
     for (const side of sides) await side.start(Number(values.senders));

@@ -75,7 +75,10 @@ export class Side {
     return readdirSync(`/proc/${this.#senderPid}/task`).length;
   }
 
-  /** Runs `work`, and returns its result with the rise of each counter. @template T @param {() => Promise<T>} work */
+  /**
+   * Runs `work`, and returns its result with the increase of each counter. @template T
+   * @param {() => Promise<T>} work
+   */
   async measure(work) {
     const before = this.#counters();
     const [result, after] = [await work(), this.#counters()];

@@ -8,7 +8,7 @@ const server = createServer(express().use(express.static("public")));
 export const io = new Server(server);
 
 io.on("connection", (socket) => {
-  // Check here that the user may read this channel, including its past.
+  // Check here that the user may read this channel, including its earlier events.
   const { channel } = socket.handshake.auth;
   if (typeof channel === "string") socket.join(channel);
 });

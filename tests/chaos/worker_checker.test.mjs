@@ -219,7 +219,7 @@ finds("call-hung", "a call never returns", (s) => s.call("history"));
 allows("history waits for a failover", freezeNode, (s) => s.call("history", 5000));
 allows("a killed worker's call", killWorker, (s) => s.call("fetchSockets"));
 
-test("coverage requires edits and refusals where the trial is about them", () => {
+test("coverage requires edits and refusals in the trials that test them", () => {
   const s = scene();
   const extra = () => ["saved edits", "refusals by a broken worker"].map((name) => coverage(s.record)[name]);
   assert.deepEqual(extra(), [undefined, undefined]);

@@ -29,7 +29,7 @@ test("the warning also explains errors that the file would have prevented", () =
   assert.match(stderr, WARNING);
 });
 
-test("serve refuses STARLING_CLUSTER, with which it would serve alone", () => {
+test("serve refuses STARLING_CLUSTER, because it would not join that cluster", () => {
   const options = { cwd, encoding: "utf8", env: { ...process.env, STARLING_CLUSTER: "127.0.0.1" }, timeout: 30_000 };
   const { status, stderr } = spawnSync(starling(), ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"], options);
   assert.equal(status, 78);

@@ -1,4 +1,4 @@
-// Runs `examples/redis-feed` as three instances with the commands of its README, and checks what that promises.
+// Runs `examples/redis-feed` as three instances with the commands of its README, and checks what the README promises.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -143,11 +143,11 @@ describe("the example redis-feed", { concurrency: 2 }, () => {
     await until(() => moved.every(({ comment }) => comment.includes(19) && comment.includes(39)));
     for (const to of ["events", "feed"]) await settle(moved, to, "rematch");
     for (const { comment } of moved) {
-      // The two paths have no common order.
+      // The application's subscribers and the bridge deliver independently, so the order holds only within each.
       assert.deepEqual([...comment.filter((number) => number < 20), ...comment.filter((number) => number >= 20)], numbers(0, 40));
     }
 
-    // The history begins with the bridge.
+    // The history has only the events that came through the bridge.
     const last = await connect("rematch");
     await until(() => last.every(({ comment }) => comment.includes(39)));
     for (const { comment } of last) assert.deepEqual(comment, numbers(20, 40));

@@ -15,7 +15,7 @@ import { OPEN_ADMIN_PORT, script, Service } from "../support/service/service.mjs
 
 const INSTANCES = 3;
 const RELAYED_MAX = 0.02;
-/** The other users that a removal may disconnect, as a share of the instance's own. */
+/** How many users of other instances the removal of an instance may disconnect, as a share of its own users. */
 const OTHERS_MAX = 0.05;
 /** nginx needs two descriptors for each client, and many machines allow a process 20,000. */
 const CLIENTS_PER_PROCESS = 5000;

@@ -133,7 +133,7 @@ describe("a node with an upstream", () => {
     await eventually(async () => (await node.metric("starling_upstream_open_requests")) === 0);
   });
 
-  test("gives no visitor the connection of another", async () => {
+  test("never reuses one visitor's upstream connection for another", async () => {
     const sockets = new Set();
     for (let visitor = 0; visitor < 3; visitor++) {
       const agent = new http.Agent({ keepAlive: true });

@@ -1,4 +1,4 @@
-// A feed of plain channels: beside another service on its Redis, and read through replicas.
+// The bridge reads plain Redis channels: on a Redis that another service also uses, and through Redis replicas.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";

@@ -1,4 +1,4 @@
-// The verdict and the problems, as the node lists them. The console has no rules of its own.
+// Summarizes the cluster's health and problems as the node reports them. The console adds no checks of its own.
 
 /** @import { Problem, Replies } from "./replies" */
 import { clock } from "./format.js";

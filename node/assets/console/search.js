@@ -1,4 +1,5 @@
-// The search for connections: by a name, around a time, or both. The URL's fragment holds it, so that it can be passed on.
+// The search for connections: by a name, around a time, or both. The URL's fragment holds it, so that users can share
+// it as a link.
 
 import { get } from "./api.js";
 import { byId, control } from "./dom.js";
@@ -7,7 +8,7 @@ import { clock } from "./format.js";
 /** The seconds that a search by time can cover in each direction. */
 const WITHIN = [10, 60, 300];
 const DEFAULT_WITHIN = 300;
-/** A clock that is a little behind must not turn "now" into yesterday. */
+/** A typed time may be this far in the future and still mean today, because the browser's clock can be behind. */
 const AHEAD_MS = DEFAULT_WITHIN * 1000;
 /** A time of day at the end of the text, as in "14:05" or "ann 2:05 pm". */
 const ENDS_WITH_TIME = /^(?:(.*?)\s+)?(\d{1,2}:[0-5]\d(?::[0-5]\d)?(?:\s*[ap]m)?)$/i;

@@ -1,4 +1,4 @@
-// An unedited application under `starling start`. A restart is that of the command itself.
+// An unedited application under `starling start`. The fault `restart` restarts `starling start` itself.
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";

@@ -54,7 +54,7 @@ export class Scene {
   /** Connects `count` users to each instance, in teams that span those. @param {Instance[]} instances @param {number} count */
   connect(instances, count) {
     const [group, homes] = [++lastGroup, new Map(instances.map(({ url, machine }) => [url, machine.name]))];
-    // A client that polled at the faulty machine could be relayed to it, and would then be no bystander.
+    // These clients avoid the faulty machine, because a session that began there could stay relayed to it.
     const agent = new RoundRobin(this.setup.service.instances.filter((instance) => instance !== this.faulty).map(({ machine }) => machine.address));
     return this.load.connect([...homes.keys()], count, (index, url) => ({
       rooms: [`team:${group}:${index % TEAMS}`, `home:${homes.get(url)}`],

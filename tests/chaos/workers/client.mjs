@@ -108,7 +108,7 @@ export class Client {
     this.close();
     [this.#fresh, this.#firstNode] = [true, firstNode];
     this.#buffered.clear();
-    // The old session's last requests keep their own network.
+    // Each session gets a new agent, so that the previous session's last requests stay on the old one.
     this.network = new Network(this.#setup, this.#chooseNode);
     this.#route();
     const { group, transports } = this.record;

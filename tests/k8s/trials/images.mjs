@@ -14,7 +14,10 @@ import { checkVersions, withUsers } from "./workers.mjs";
 
 /** How long a broken version runs. It exceeds the 10 s after which an instance serves without its peers. */
 const BROKEN_MS = 20_000;
-/** With fewer users, chance would explain an empty pod. `ms` covers the stable minute and the rounds. */
+/**
+ * With fewer users, a pod could stay empty by chance. `ms` covers the minute for which the cluster must be stable, and
+ * the rounds of moves.
+ */
 const BALANCED = { users: 150, deviation: 0.2, ms: 240_000 };
 
 /** @param {Unedited} installation @param {Partial<Release>} changes */

@@ -10,17 +10,18 @@ const ROOMS = ["team", "chat:team"];
 describe("a socket's worker and its node agree on its rooms", () => {
   const nodes = harness.sharedNodes(1);
 
-  /** `other` gets another worker's selection of the socket, and `own` the socket and its worker. */
+  /** Makes two changes of a socket's rooms race: `other` runs on a second worker, and `own` on the socket's worker. */
   async function cross(rooms, other, own) {
     const [worker, sender] = await harness.startTwoWorkers(nodes);
     const [client, socket] = await connectTo(worker, nodes[0]);
     await socket.join(rooms);
     other(sender.io.in(socket.id));
-    // This turn writes that operation. The pause lets the node apply it before either worker reads.
+    // The second worker writes its operation in the next event-loop iteration. The pause lets the node apply it before
+    // either worker reads.
     await new Promise(setImmediate);
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
     await own(socket, worker);
-    // The reply follows the other's operation, and then the node's reports.
+    // These acks arrive only after the node has applied the second worker's operation, and has reported the change.
     for (const { io } of [sender, worker]) await io.to("nobody").timeout(20_000).emitWithAck("applied");
     for (const room of ROOMS) worker.io.to(room).emit("news", room);
     worker.io.emit("news", "all");
@@ -43,7 +44,7 @@ describe("a socket's worker and its node agree on its rooms", () => {
   };
   for (const [name, crossing] of Object.entries(CROSSINGS)) test(`after ${name}`, () => cross(...crossing));
 
-  test("and a separate worker's socketsLeave also ends a membership of which it has not read yet", async () => {
+  test("and a separate worker's socketsLeave also ends a membership that the node has not reported to it yet", async () => {
     const socket = await cross([], join("team"), ({ nsp }) => nsp.in("team").socketsLeave("team"));
     assert.ok(!socket.rooms.has("team"));
   });

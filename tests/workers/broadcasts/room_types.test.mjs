@@ -16,7 +16,7 @@ async function news(sender, ...clients) {
 const toBoth = (sender, number) => [number, String(number)].forEach((room) => sender.to(room).emit("n", room));
 const joinsRooms = (io) => io.on("connection", (socket) => socket.recovered || socket.join(socket.handshake.auth.rooms ?? []));
 
-describe("a number and its text", () => {
+describe("a room number and the same number as text", () => {
   const nodes = harness.sharedNodes(1, 'replay.events = ["n"]\nreplay.rooms = ["5"]', undefined, { STARLING_WORKERS__HISTORY: "6" });
   const members = (...lists) => Promise.all(lists.map((rooms) => connect(nodes[0], { auth: { rooms } })));
 

@@ -138,7 +138,7 @@ test("the other instances notice a stalled process, get its last broadcasts, and
   assert.equal(await metric(healthy, BROKEN), 0);
 });
 
-test("a node gives up its wait for a cause that cannot reach it, and closes nothing", async (t) => {
+test("a node stops waiting for an earlier event that cannot reach it, and closes no connection", async (t) => {
   const { instances, load } = await cluster(t, "node");
   await allOverQuic(instances);
   const [cause, effect, bystander] = await Promise.all(instances.map(member));

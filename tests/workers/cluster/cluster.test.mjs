@@ -13,7 +13,7 @@ import { connect, createChat, degraded, job, members, received, sharesRooms } fr
 
 await isolate();
 
-// Most of the time passes in the node's own waits.
+// These tests run concurrently, because they mostly wait for the node's timeouts.
 describe("instances", { concurrency: 2 }, () => {
   test("with blocked UDP wait for a peer that replies over TCP, but not for a silent address", async (t) => {
     const { service, machines } = await createChat(t, 2);
@@ -23,7 +23,7 @@ describe("instances", { concurrency: 2 }, () => {
     // A platform may list only the instances that are ready.
     await service.list(machines[0]);
     const second = service.start(machines[1]);
-    // The second such line comes when the time for silent peers has passed.
+    // The node prints this line a second time after its timeout for silent peers.
     await second.program.printed(/(not serving clients yet.*replies over TCP but not over UDP[^]*){2}/);
     assert.doesNotMatch(second.program.output, /serving without|the application serves/);
     await machines[1].unblock();

@@ -26,7 +26,7 @@ async function start(t, options) {
   return { near, far, count };
 }
 
-test("queries include a machine that pauses for longer than its links last", async (t) => {
+test("queries include a machine that pauses until its links have timed out", async (t) => {
   const { near, far, count } = await start(t, {});
   await far.pause();
   const early = count();

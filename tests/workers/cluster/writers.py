@@ -1,4 +1,4 @@
-"""The twin of writers.mjs."""
+"""The Python version of writers.mjs."""
 
 import socketio
 import uvicorn

@@ -11,10 +11,10 @@ await isolate();
 
 const WRITERS = Number(process.env.WRITERS ?? 20);
 const PAUSE_MS = 300;
-/** More than a worker reports in a second. */
+/** Larger than the bytes per second that a worker copies to a session's backup node. */
 const LONG_TEXT = "x".repeat(70_000);
 
-/** Connects a client that writes at its own place within each pause, and collects the numbers of its confirmations. */
+/** Connects a client that sends every `PAUSE_MS`, at a random offset, and collects the numbers that the server confirms. */
 async function write(t, instance, text) {
   const client = await instance.connect({ reconnection: true });
   const writer = { client, firstId: client.id, numbers: [], numbersAtReturn: undefined };
@@ -49,7 +49,7 @@ for (const language of LANGUAGES) {
     const wrong = recovered.filter(({ numbers }) => numbers.some((number, at) => number !== at + 1));
     t.diagnostic(`${recovered.length} of ${WRITERS} have recovered, ${wrong.length} with a wrong sequence`);
     assert.deepEqual(wrong.map(({ numbers }) => numbers.join()), []);
-    // The kill may fall between an event and its report.
+    // The kill may come after an event, but before the worker has reported it to the backup node.
     assert.ok(recovered.length > WRITERS / 2, `${recovered.length} have recovered`);
     assert.equal(busy.client.recovered, false);
     const { output } = await others[0].command(["trace", "--socket", busy.firstId]);

@@ -1,4 +1,5 @@
-// `starling check`, with clients in the place of tabs and a pipe in the place of the person. Needs WORKER_PYTHON.
+// `starling check`. Socket.IO clients replace the browser tabs, and a pipe replaces the user's answers. Needs
+// WORKER_PYTHON.
 
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
@@ -25,7 +26,7 @@ async function check(t, source, words = ["node", "server.js"], variables = {}) {
       answered++;
       app.child.stdin.write(`${line}\n`);
     },
-    /** Opens a tab that joins a room at each connect. The node gives it to the process with the fewest. */
+    /** Opens a tab that joins a room at each connect. The node gives it to the process with the fewest clients. */
     async tab(room = "chat") {
       await app.asked();
       const tab = app.client();
@@ -41,7 +42,7 @@ async function check(t, source, words = ["node", "server.js"], variables = {}) {
 }
 
 describe("a check", { concurrency: 4 }, () => {
-  test("names a lost room although the person has seen nothing", async (t) => {
+  test("names a lost room although the user has noticed no problem", async (t) => {
     const app = await check(t, chat());
     for (const tab of [await app.tab(), await app.tab()]) await tab.emitWithAck("join", "alerts");
     await app.answer("y");
@@ -75,7 +76,7 @@ describe("a check", { concurrency: 4 }, () => {
     assert.equal(readFileSync(app.output.match(/output goes to (.*)/)[1], "utf8").match(/> started/g).length, 4);
   });
 
-  test("advises a key after a first no", async (t) => {
+  test("advises a routing key when the user's first answer is no", async (t) => {
     const app = await check(t, chat());
     await app.answer("n");
     await app.ends(4, /FAULT: .*route_by.*--workers 1/);

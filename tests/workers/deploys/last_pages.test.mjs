@@ -1,4 +1,4 @@
-// The pages of an instance between its stop signal and its exit.
+// How an instance serves HTTP requests between its stop signal and its exit.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -40,7 +40,7 @@ Server(uvicorn.Config(app, port=int(os.environ["PORT"]), timeout_lame_duck=80)).
 const PYTHONPATH = [inPackage("../python/src"), inPackage("../python")].join(":");
 const NODE = ["node", "server.js"];
 
-describe("pages in a stop", { concurrency: 3 }, () => {
+describe("HTTP requests during a stop", { concurrency: 3 }, () => {
   for (const [name, words, variables] of [
     ["a plain process", NODE, () => ({})],
     ["an instance of a cluster", ["--recover", ...NODE], clusterOf],
@@ -70,7 +70,7 @@ describe("pages in a stop", { concurrency: 3 }, () => {
     ["has no signal handler", [], ""],
     ["closes its worker at the signal", ["--recover"], `process.on("SIGTERM", () => io.close(() => process.exit()));`],
   ]) {
-    test(`a process that ${name} finishes its responses behind a closed port`, async (t) => {
+    test(`a process that ${name} finishes its responses after the port has closed`, async (t) => {
       const app = await Application.create(t);
       app.write("server.js", server(`${handler}
         app.get("/slow", (_, response) => {

@@ -1,4 +1,5 @@
-// An old process finishes its clients and its open keys, after `reload --linger` or SIGTERM, and gets no others.
+// After `reload --linger` or SIGTERM, an old process keeps serving its clients and their `route_by` keys, and gets no
+// other clients.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";

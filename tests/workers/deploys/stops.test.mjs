@@ -1,4 +1,4 @@
-// How `starling start` stops a process, and what it shows to its host.
+// How `starling start` stops a process, and what it reports to its host.
 
 import assert from "node:assert/strict";
 import { connect } from "node:net";
@@ -93,7 +93,7 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     assert.deepEqual([foreign, client.seen.disconnect], [[], ["transport close"]]);
   });
 
-  test("a stop closes the port, and relays a stream past the signal until its visitor leaves", async (t) => {
+  test("a stop closes the port, and keeps relaying a stream after the signal until its visitor leaves", async (t) => {
     const visitors = new AbortController();
     const { app, streamed, broken } = await withEndlessResponses(t, visitors.signal);
     const stopped = app.stop();
@@ -105,7 +105,7 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     assert.equal(app.log.at(-1), "saved");
   });
 
-  test("a restart relays a stream past the signal, and ends what the server waits for", async (t) => {
+  test("a restart keeps relaying a stream after the signal, and then closes the requests that delay the server's exit", async (t) => {
     const { app, streamed, broken } = await withEndlessResponses(t);
     await Promise.all([app.deploy("restart"), broken]);
     assert.deepEqual([streamed(), app.log], ["first last", ["polled", "left", "signal", "saved"]]);

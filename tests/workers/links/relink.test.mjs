@@ -139,7 +139,7 @@ describe("a worker that loses links", () => {
   test("if it is gone, a node takes its last operations from the others, and repeats none if it returns", async () => {
     const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead");
     each([relays[0]], "mute");
-    // After the bulk operations, a stored event would make the node close the client that they concern.
+    // This event goes first: after the bulk operations, it would make the node close the client that those change.
     send(["chat:dead"]);
     await arrived();
     shaky.io.socketsJoin(["later", "left"]);

@@ -18,7 +18,7 @@ let browser;
 before(async () => (browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--no-sandbox"] })));
 after(() => browser?.close());
 
-/** Three instances with ten clients each. They start first, so that the other tests fill the minute that one of theirs needs. */
+/** Three instances with ten clients each. They start first, because one test needs them to have run for a minute. */
 const instances = [];
 const HANDLERS = `io.on("connection", (socket) => {
   socket.join("user:" + socket.handshake.auth.user);
@@ -287,7 +287,7 @@ describe("on three instances", () => {
     assert.ok([...metrics.matchAll(/^starling_worker_busy_seconds_total.* (\S+)$/gm)].some(([, seconds]) => seconds > 1), metrics);
   });
 
-  test("the charts keep the past of a killed instance", async (context) => {
+  test("the charts keep the earlier data of a killed instance", async (context) => {
     const { page } = await visit(context);
     await page.waitForSelector(`${chart("Clients")} strong:text-is("30")`);
     await instances[2].kill();

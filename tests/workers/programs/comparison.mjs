@@ -75,7 +75,8 @@ export class Comparison {
   }
 
   /**
-   * Runs programs of turns at the same time, during one fault. Returns the description of each wrong result.
+   * Runs programs that consist of `turn` steps at the same time, during one fault. Returns the description of each
+   * wrong result.
    * @param {Program[]} programs @param {import("./outage.mjs").Fault} fault
    */
   async compareDuring(programs, fault) {

@@ -30,9 +30,12 @@ const roomOf = (unusual) => fc.constantFrom("a", STORED, ...unusual);
 const roomOrUser = (unusual) => weighted([5, roomOf(unusual)], [1, userId]);
 /** @param {fc.Arbitrary<any>} room */
 const recipients = (room) => weighted([3, list(room, 1, 1)], [2, list(room, 0, 3)]);
-/** One call during an outage. The instances alternate, unless a turn is shifted. @param {fc.Arbitrary<any>} operation */
+/**
+ * A `turn` step: one call during an outage. The two running instances alternate, unless `shift` selects the other one.
+ * @param {fc.Arbitrary<any>} operation
+ */
 const turnOf = (operation, mayBeJob = false) => step("turn", { by: mayBeJob ? mostly("act", "job") : fc.constant("act"), shift: mostly(0, 1), operation });
-/** The same in the process of a user. @param {fc.Arbitrary<any>} operation */
+/** A `turn` step that runs in the process of a user. @param {fc.Arbitrary<any>} operation */
 const ownTurnOf = (operation, user = below(USERS)) => step("turn", { by: fc.constant("act"), user, operation });
 
 /** @param {Family} family @returns {Vocabulary} */
@@ -127,13 +130,19 @@ function pythonVocabulary({ shared = [] }) {
   };
 }
 
-/** Another process's operation can pass a stored event, so only the last turn of a chain has one. @param {{ operations: Operation[] }[]} turns */
+/**
+ * Another process's operation can overtake a stored event, so only the last call of a chain may emit one.
+ * @param {{ operations: Operation[] }[]} turns
+ */
 function storingLast(turns) {
   const unstored = (/** @type {Operation} */ call) => (call.op === "emit" ? { ...call, to: call.to.map((room) => (room === STORED ? "a" : room)) } : call);
   return turns.map((turn, n) => (n < turns.length - 1 ? { ...turn, operations: turn.operations.map(unstored) } : turn));
 }
 
-/** The events after a crossing show in which rooms the node has the user. @param {Record<string, any>} crossing @returns {Step[]} */
+/**
+ * Two racing changes of a user's rooms, and then events that show in which rooms the node has that user.
+ * @param {Record<string, any>} crossing @returns {Step[]}
+ */
 function crossingSteps(crossing) {
   const operations = crossing.needless.map(({ room }, n) => ({ op: "emit", to: [room], event: "event", args: [n] }));
   return [{ step: "cross", ...crossing }, { step: "act", user: crossing.user, operations }];
@@ -166,8 +175,8 @@ function programOf({ joinable, inHandler, alone, inJob, inChain, atBoot, atListe
 }
 
 /**
- * Programs whose steps are all turns: a few invitations, and then removals with events between them. An invitation
- * could overtake an earlier event, so none follows one.
+ * Programs of `turn` steps only: a few joins (invitations), and then removals with events between them. A join could
+ * overtake an earlier event, so none follows one.
  * @param {string} language @returns {fc.Arbitrary<Program>}
  */
 export function outagePrograms(language) {

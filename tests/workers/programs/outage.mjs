@@ -1,6 +1,8 @@
-// A cut or a long pause of one instance, which many programs share, and what their users may read during it.
+// A partition or a long pause of one instance, which many programs share, and the events that their users may receive
+// during it.
 //
-// The stock servers take the same turns one by one and without the fault, because Redis gives them one order anyway.
+// A "turn" is one call of a program. The stock servers make the same calls one by one and without the fault, because
+// Redis gives them one order anyway.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { INSTANCES } from "./values.mjs";
@@ -15,12 +17,20 @@ import { INSTANCES } from "./values.mjs";
 
 /** A longer fault can end a link, and so the connections that it carries to another instance's process. */
 const LINK_OUTLASTS_MS = 2500;
-/** Whether the node may lose a job's events. It then closes their recipients, and so also the test's own client. @param {Fault} fault */
+/**
+ * Whether the fault may make the node lose a job's events. The node then disconnects their recipients, including the
+ * test's own client.
+ * @param {Fault} fault
+ */
 const outlastsJobs = ({ kind, ms }) => kind !== "split" || ms > 3000;
 
 /** One fault on one deployment. It begins when all programs are ready for it. */
 export class Outage {
-  /** For each turn of the instance that a `split` does not concern, the time until its effects have reached all. @type {number[]} */
+  /**
+   * For each call by the instance that a `split` does not affect, the time until its effects have reached all
+   * instances.
+   * @type {number[]}
+   */
   delays = [];
   #missing;
   #begin = () => {};
@@ -33,7 +43,7 @@ export class Outage {
     this.ended = this.begun.then((end) => sleep(fault.ms).then(end));
   }
 
-  /** Resolves when a program may begin its turns. The programs begin one after another, in the first half of the fault. */
+  /** Resolves when a program may begin its calls. The programs begin one after another, in the first half of the fault. */
   async join() {
     const place = --this.#missing;
     if (place === 0) this.#begin();
@@ -42,7 +52,10 @@ export class Outage {
   }
 }
 
-/** Assigns each turn to an instance that runs, and drops the turns of the other one's own users. @param {Program} program @param {Fault} fault @returns {Program} */
+/**
+ * Assigns each call to a running instance, and drops the calls of the faulty instance's users.
+ * @param {Program} program @param {Fault} fault @returns {Program}
+ */
 export function around({ users, steps }, fault) {
   const instanceOf = (/** @type {Step} */ turn, /** @type {number} */ n) =>
     turn.user === undefined ? (fault.instance + 1 + ((n + turn.shift) % 2)) % INSTANCES : users[turn.user].instance;

@@ -1,7 +1,8 @@
-// Generated programs for `--replay` and `--retain`: pages join late, while instances take turns at emitting.
+// Generated programs for `--replay` and `--retain`: clients ("pages") join late, while the instances emit in rotation.
 //
-// The oracle is a member who was in the rooms all along. Each turn has a number, which is its event's argument, and
-// begins when that member has the previous one. A late page may receive less than the member, but never another past.
+// The oracle is a member who was in the rooms all along. Each emit (a "turn") has a number as its argument, and begins
+// when that member has the previous one. A late client may receive fewer events than the member, but never a different
+// history.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as fc from "fast-check";
@@ -21,9 +22,9 @@ import { below, INSTANCES, namespaceIn, OUTAGE_LANES } from "./values.mjs";
 
 const FLAGS = ["--replay", "line", "--retain", "score"];
 const ROOMS = ["a", "b"];
-/** A wrong event that follows the right ones has arrived by then. */
+/** How long to wait for a wrong event after the expected ones have arrived. */
 const QUIET_MS = 1500;
-/** How much of the instances' output a program reports that cannot finish. */
+/** How much of the instances' output is printed if a program cannot finish. */
 const OUTPUT_CHARS = 6000;
 
 const rooms = fc.constantFrom(["a"], ["a"], ["b"], ROOMS);
@@ -44,7 +45,7 @@ const programs = fc.record({
 /** @param {Emit} turn */
 const isReplayed = ({ event, to, how }) => event === "line" && to.length === 1 && (how === "plain" || how === "job");
 
-/** What a page may and must receive, given the turns that the member has received in this order. */
+/** What a page may and must receive, given the events that the member has received in this order. */
 export class Past {
   #turns;
   #page;
@@ -78,7 +79,7 @@ export class Past {
     return undefined;
   }
 
-  /** The turns that the page lacks, if no fault has taken any. */
+  /** The events that the page should have received without a fault, but lacks. */
   missing() {
     const [turns, { joinedAfter, turns: read, rooms }] = [this.#turns, this.#page];
     const live = this.#own.filter((n) => n >= joinedAfter);
@@ -94,7 +95,7 @@ export class Past {
   }
 }
 
-/** One program in its lane. It has rooms of its own, because the lane's earlier programs have left their past. */
+/** One program in its lane. It has rooms of its own, because the lane's earlier programs have left stored events in theirs. */
 class Run {
   /** @type {Emit[]} */
   #turns = [];
@@ -127,7 +128,8 @@ class Run {
     await recovered;
     for (const { shift, rooms } of after) this.#pages.push(await this.#open(shift, rooms));
     const pasts = () => this.#pages.map((page) => new Past(this.#turns, this.#members[0].turns, page));
-    // A fault can cost a replay or a value, and the report below names what is missing without one.
+    // A fault can lose a replay or a retained event, so this wait may time out. Without a fault, the report below names
+    // what is missing.
     const expected = outage ? after.length : this.#pages.length;
     await until(() => pasts().slice(-expected).every((past) => past.missing().length === 0), outage ? 2 * QUIET_MS : WAIT_MS).catch(() => {});
     await sleep(QUIET_MS);
@@ -184,7 +186,10 @@ export class Pasts {
     return this.#deployment.close();
   }
 
-  /** Throws if a page gets a wrong past. The programs are divided among the faults. @param {{ seed: number, count: number, faults: (Fault | undefined)[] }} search */
+  /**
+   * Throws if a page gets a wrong history. The programs are divided among the faults.
+   * @param {{ seed: number, count: number, faults: (Fault | undefined)[] }} search
+   */
   async search({ seed, count, faults }) {
     if (count > faults.length * OUTAGE_LANES) throw new Error(`only ${OUTAGE_LANES} programs can share a fault`);
     const [all, reports] = [await fc.sample(fc.noBias(programs), { seed, numRuns: count }), []];
@@ -195,7 +200,8 @@ export class Pasts {
   /** @param {Program[]} programs @param {Fault} [fault] */
   async #share(programs, fault) {
     const [deployment, round] = [this.#deployment, ++this.#rounds];
-    // A link that the previous fault has ended drops volatile events until it is back, which its barrier shows.
+    // A link that the previous fault has ended drops volatile events until it has reconnected. These requests wait for
+    // that.
     for (let slot = 0; slot < INSTANCES; slot++) await deployment.request(slot, "act", { namespace: "/", operations: [] }, []);
     const outage = fault && new Outage(deployment, fault, programs.length);
     const recovered = Promise.resolve(outage?.ended.then(() => deployment.healthy()));

@@ -9,7 +9,7 @@ import { Past, Pasts } from "./pasts.mjs";
 await isolate();
 
 for (const language of LANGUAGES) {
-  test(`${language}: no late page gets a wrong past, without a fault and while packets are lost`, async (t) => {
+  test(`${language}: no client that joins late gets a wrong history, without a fault and while packets are lost`, async (t) => {
     const pasts = new Pasts(language);
     t.after(() => pasts.close());
     await pasts.start();
@@ -17,7 +17,7 @@ for (const language of LANGUAGES) {
   });
 }
 
-test("the oracle rejects each kind of wrong past", () => {
+test("the oracle rejects each kind of wrong history", () => {
   const turn = (/** @type {string} */ event, how = "plain", to = ["a"]) => ({ event, how, to });
   const turns = [turn("line"), turn("line", "except"), turn("score"), turn("score"), turn("score", "plain", ["b"]), turn("line"), turn("note")];
   const pastOf = (/** @type {number[]} */ read) => new Past(turns, [...turns.keys()], { rooms: ["a", "b"], joinedAfter: 5, turns: read });

@@ -145,7 +145,7 @@ for (const language of LANGUAGES) {
       test(name, async () => assert.equal(await comparison.compare(program), ""));
     }
 
-    test("no removed user reads on during a cut or a pause", async () => {
+    test("no removed user receives further events during a partition or a pause", async () => {
       const faults = [{ kind: "split", instance: 0, ms: 3000 }, { kind: "cut", instance: 1, ms: 3000 }, { kind: "pause", instance: 2, ms: 7000 }];
       await comparison.searchOutages({ seed: 1, count: 60, faults });
     });
@@ -160,13 +160,13 @@ for (const language of LANGUAGES) {
     const change = (op, user, room) => (language === "node" ? { op, room, rooms: [room] } : { op: op === "join" ? "enter_room" : "leave_room", sid: id(user), room });
     const own = (user, op, room) => ({ step: "turn", by: "act", user, operation: change(op, user, room) });
     const closeRoom = (room) => (language === "node" ? bulk("socketsLeave", room, room) : { op: "close_room", room });
-    /** Turn `n` of a program, in the process of the instance that follows the faulty one by `distance`. */
+    /** Call `n` of a program, made by the instance whose index is `distance` after the faulty one's. */
     const turn = (n, distance, operation) => ({ step: "turn", by: "act", shift: (n + distance + 1) % 2, operation });
 
     test("while a stored event waits for a paused instance, a needless leave disconnects nobody and a join stays before its removal", async () => {
       const needless = { users: [at(0, "a", STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "leave", "b"), turn(2, 2, emit("a"))] };
       const joining = { users: [at(0, STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "join", "a"), turn(2, 2, closeRoom("a")), turn(3, 2, emit("a"))] };
-      // Each program has its own namespace, so the paused instance stores the room of some.
+      // Each program has its own namespace, so for some of them the paused instance owns the stored room.
       assert.deepEqual(await comparison.compareDuring(Array(5).fill([needless, joining]).flat(), { kind: "pause", instance: 2, ms: 4000 }), []);
     });
 
@@ -176,7 +176,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await comparison.compareDuring([program], { kind: "cut", instance: 1, ms: 1200 }), []);
     });
 
-    test("a stored event does not pass a removal that no peer can list", async () => {
+    test("a stored event does not overtake a removal that no peer can list", async () => {
       const program = { users: [at(0, STORED)], steps: [turn(0, 1, closeRoom(STORED)), turn(1, 1, emit(STORED))] };
       assert.deepEqual(await comparison.compareDuring(Array(10).fill(program), { kind: "split", instance: 0, cutAfterMs: 600, ms: 8000 }), []);
     });

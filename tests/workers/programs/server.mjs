@@ -63,7 +63,10 @@ function select(namespace, socket, { to, except = [], fromSocket, local, volatil
   return volatile ? operator.volatile : operator;
 }
 
-/** Joins or leaves a room without a change. With `anew`, the opposite call comes first. @param {Record<string, any>} context */
+/**
+ * Repeats a join or a leave, which leaves the socket's rooms as they were. With `anew`, the opposite call comes first.
+ * @param {Record<string, any>} context
+ */
 function needless({ socket, room, anew }) {
   const calls = socket?.rooms.has(room) ? ["leave", "join"] : ["join", "leave"];
   for (const call of calls.slice(anew ? 0 : 1)) socket?.[call](room);

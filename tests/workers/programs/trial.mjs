@@ -1,6 +1,6 @@
-// `cargo xtask trial programs`: compares generated programs with stock servers. One in twenty also replaces an instance.
-// Further programs have a chain of causes and effects that goes on while an instance stalls, calls that cross, or
-// removals during a cut or a long pause. The last ones have late pages under `--replay` and `--retain`.
+// `cargo xtask trial programs`: compares generated programs with stock servers. One in twenty also replaces an
+// instance. Further programs have dependent calls while an instance stalls, calls that race, or removals during a
+// partition or a long pause. The last ones have clients that join late under `--replay` and `--retain`.
 
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -18,7 +18,7 @@ const { values } = parseArgs({ options });
 const [total, seed] = [Number(values.programs ?? 1000), Number(values.seed ?? randomInt(2 ** 27))];
 const [replacing, chains, cuts] = [Math.floor(total / 20), ...[values.chains, values.cuts].map((count) => Number(count ?? Math.floor(total / 2)))];
 
-/** Cuts of 1 to 8 s, from both other instances or from one. Every fifth fault is a pause of 5 to 12 s. */
+/** Partitions of 1 to 8 s, from both other instances or from one. Every fifth fault is a pause of 5 to 12 s. */
 const drawn = fc.noBias(fc.record({ instance: below(INSTANCES), ms: below(7001) }));
 const faults = (await fc.sample(drawn, { seed, numRuns: Math.ceil(cuts / OUTAGE_LANES) })).map((fault, n) => {
   const kind = ["cut", "split", "cut", "pause", "split"][n % 5];

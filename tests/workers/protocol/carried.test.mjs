@@ -233,7 +233,7 @@ test("a worker that closes sends its last broadcast to all nodes", async (t) => 
   assert.deepEqual([sockets(), counts(KIND.broadcast)], [[0, 0, 0], [1, 1, 1]]);
 });
 
-test("a node that is older than 0.7.0 gets no link on either way, and the warning names the upgrade", async (t) => {
+test("a node that is older than 0.7.0 gets no link over QUIC or TCP, and the warning names the upgrade", async (t) => {
   const { counts, warnings } = await meshCluster(t, 3, { revision: 6 });
   await advance(2000);
   assert.deepEqual(counts(KIND.hello), [1, 1, 0]);

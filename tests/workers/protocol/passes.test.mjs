@@ -1,4 +1,4 @@
-// How a worker shares its event loop while it has a backlog, on a virtual clock.
+// How a worker shares its event loop between queued client packets and other callbacks, on a virtual clock.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -18,7 +18,7 @@ async function withBacklog(t) {
 }
 
 for (const [otherMs, most] of [[0, 3], [8, 18]]) {
-  test(`between callbacks of ${otherMs} ms, a pass handles ${most} events of 4 ms`, async (t) => {
+  test(`between callbacks of ${otherMs} ms, one event-loop iteration handles ${most} events of 4 ms`, async (t) => {
     const [backlog, passes] = [await withBacklog(t), []];
     let before = backlog.handled;
     await reach(() => {
@@ -31,7 +31,7 @@ for (const [otherMs, most] of [[0, 3], [8, 18]]) {
   });
 }
 
-test("a probe waits behind the backlog, but a new node is linked before its end", async (t) => {
+test("a probe waits behind queued packets, but the worker links to a new node before it has handled them", async (t) => {
   const backlog = await withBacklog(t);
   const [home] = backlog.nodes;
   const replies = () => home.received(KIND.timings).filter((fields) => fields.json().probed).length;

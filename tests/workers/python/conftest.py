@@ -24,7 +24,7 @@ def clients():
 
 @pytest.fixture
 def unconfirmed_joins(monkeypatch):
-    """A join or a leave does not wait for the node, which in a test without I/O never replies."""
+    """Keeps joins and leaves from waiting for the node, which never replies in a test without I/O."""
     monkeypatch.setattr("starling_worker._adapter.managers._APPLY_SECONDS", 0)
 
 

@@ -186,7 +186,7 @@ async def test_history_has_no_gap_and_no_repeat(urls, clients, chat):
     assert await reader.received(61) == [*[("n", n, b"x") for n in range(60)], ("end",)]
     assert chat in (await reader.do(op("rooms", sid=reader.id)))[0]
 
-    # Rooms that share a slot share its offsets, so those of one room can have holes.
+    # Rooms that share a slot share its offsets, so the offsets of one room can have gaps.
     place = {"room": chat, "epoch": joined["epoch"]}
     rest, last = await reader.do(
         op("history", since=joined["offset"], limit=1, **place), op("history", room=chat, last=4)

@@ -79,7 +79,7 @@ class Rig:
 
 
 def test_hello_has_every_key_that_a_node_of_0_7_0_reads():
-    """That node takes a missing key for a missing feature, and weakens the guarantees of the whole cluster."""
+    """That node treats a missing key as a missing feature, and weakens the guarantees of the whole cluster."""
     hello = sent(Rig(recover=True).first, HELLO)[0][1].document()
     features = ("probes", "interest", "tolerant", "replay", "retain", "pongs", "resume", "recover")
     constants = {"revision": 6, "seq": 0, "partial": False, **dict.fromkeys(features, True)}

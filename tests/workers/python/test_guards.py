@@ -170,7 +170,7 @@ async def test_guard_that_cannot_run_is_named(
         linked(cluster, sio, require_guards=required) as it,
     ):
         waiting = asyncio.create_task(it.wait())
-        # A worker that waits shows that it needs no HTTP server, but a redirect comes from one that leads to it.
+        # Calling `wait` marks the worker as one without an HTTP server, but a redirect proves that it has one.
         is_refused = status == 302 if required is None else required
         assert await first_status(urls[0]) == (status if is_refused else 101)
     await waiting

@@ -1,4 +1,4 @@
-"""How a worker shares its event loop while it has a backlog."""
+"""How a worker shares its event loop between queued client packets and other tasks."""
 
 import math
 
@@ -10,14 +10,14 @@ from starling_worker._wire.incoming import Closed, Cluster, Data, FromOne, Probe
 from test_core import OPTIONS
 
 
-def test_a_pass_takes_ten_milliseconds_or_nine_times_as_long_as_the_other_tasks() -> None:
+def test_a_batch_takes_ten_milliseconds_or_nine_times_as_long_as_the_other_tasks() -> None:
     assert next_size(16, 0.016, 0) == 10
     assert next_size(16, 0.5, 0) == 1
     assert next_size(16, 0.016, 0.01) == 90
     assert next_size(16, 0, 0) == 128
 
 
-def test_only_the_cluster_and_carried_links_overtake_a_backlog() -> None:
+def test_only_cluster_frames_and_carried_links_overtake_queued_packets() -> None:
     link = Link(OPTIONS.seeds[0], OPTIONS)
     data = [Data(conn, None, Packet("2[]", ()), 1) for conn in range(4)]
     cluster, carried, closed = Cluster({}), FromOne(1, b""), Closed(0, "transport close")

@@ -50,7 +50,7 @@ async def test_named_port_waits_beside_another_program(clients, tmp_path):
         await first_member(clients, site, "/attach")
 
 
-async def test_health_server_stays_aside(clients, tmp_path):
+async def test_health_server_keeps_its_own_port(clients, tmp_path):
     (port,) = free_ports(1)
     start = "subprocess.Popen([sys.executable, '-m', 'wrapped', 'plain'])"
     (script := tmp_path / "health.py").write_text(HEALTH_FIRST.format(port=port, start=start))

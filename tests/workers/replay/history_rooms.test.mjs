@@ -32,7 +32,7 @@ for (const language of LANGUAGES) {
       return [count, complete, Boolean(trimmed)];
     };
 
-    await t.test("a joiner does not receive what excepted one of its rooms, however many or long their names are", { skip: language === "python" && "skip_sid names no rooms" }, async () => {
+    await t.test("a joining socket gets no stored event that excluded one of its rooms, however many or long their names are", { skip: language === "python" && "skip_sid names no rooms" }, async () => {
       const long = "x".repeat(2000);
       const hidden = [...range(40).map(() => "customers"), long, [...range(300).map(String), "customers"]];
       await (await Page.open(one)).do(text("public", "chat:7"), ...hidden.map((except) => text("note", "chat:7", except)));

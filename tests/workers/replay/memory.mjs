@@ -62,7 +62,7 @@ async function run(service, containers, scenario) {
 
   const texts = await Promise.all(service.instances.map((one) => one.metrics()));
   const evicted = (/** @type {string} */ kind) => sum(texts.map((text) => metric(text, `memory_evicted_bytes_total{kind="${kind}"}`)));
-  // A disk keeps the oldest rooms when its index is full, and a store in memory the newest.
+  // A disk store keeps the oldest rooms when its index is full, and a memory store keeps the newest.
   let replayed = 0;
   const room = evicted("unstored") > 0 ? roomOf(0) : lastRooms.at(-1);
   await service.instances[0].connect({ auth: { room } }, (socket) => socket.on("step", () => (replayed += 1)));

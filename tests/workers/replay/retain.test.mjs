@@ -1,4 +1,5 @@
-// Which joins receive the values of `--retain`, and what an operator does with them, on one instance.
+// Which joins receive the retained events ("values") of `--retain`, and the operator's commands for them, on one
+// instance.
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
@@ -97,7 +98,7 @@ describe("retained events", { concurrency: true }, () => {
     assert.deepEqual(await valuesOf(one, "keyed"), [100]);
   });
 
-  test("values come from the HTTP API too, last through a restart, and are listed, backed up and erased with their room", async (t) => {
+  test("values come from the HTTP API too, survive a restart, and are listed, backed up and erased with their room", async (t) => {
     const env = { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001" };
     const service = serviceOf("node", { mode: "keep", flags: RETAIN, cwd: freshFolder(), env }, { test: t });
     const first = await service.add();

@@ -1,4 +1,4 @@
-// What a page receives under `--replay --recover` when it returns and gets a new session.
+// What a page receives under `--replay --recover` when it reconnects and gets a new session.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -18,7 +18,7 @@ function phone(instance, steps) {
   return Page.open(instance, undefined, { auth: (/** @type {(auth: object) => void} */ send) => send({ steps, token: issued++ }) });
 }
 
-describe("returning pages", { concurrency: true }, () => {
+describe("reconnecting pages", { concurrency: true }, () => {
   for (const language of LANGUAGES) {
     test(language, async (t) => {
       const service = serviceOf(language, { mode: "keep", flags }, { test: t });
@@ -32,12 +32,12 @@ describe("returning pages", { concurrency: true }, () => {
         await page.until(() => page.texts.length === 2);
         await page.reconnect(one, () => writer.do(text(3, "inbox"), text(4, "inbox")));
         await page.until(() => page.texts.length >= 4);
-        // The second and third return find nothing new.
+        // The second and third reconnect replay nothing.
         for (let count = 0; count < 2; count++) await page.reconnect(one).then(() => page.do(["emit", "greeting", 1, null, null]));
         assert.deepEqual([await page.shown("inbox"), page.socket.recovered], [[1, 2, 3, 4], false]);
       });
 
-      await t.test("a page that connects again for another room gets all of that", async () => {
+      await t.test("a page that connects again for another room gets that room's whole replay", async () => {
         await writer.do(text("red", "red"), text("blue", "blue"));
         const page = await Page.open(one);
         for (const room of ["red", "blue"]) {
@@ -64,7 +64,7 @@ describe("returning pages", { concurrency: true }, () => {
         assert.deepEqual(page.texts, ["old", 1, 2]);
       });
 
-      await t.test("a returning visitor that is refused reads nothing", async () => {
+      await t.test("a reconnecting client that is refused receives no event", async () => {
         const page = await phone(one, []);
         await page.reconnect(one, () => writer.do(text("secret", "closed")));
         await page.do(["join", "closed"], ["sleep", 400], ["leave", "closed"], ["join", "exit"]);

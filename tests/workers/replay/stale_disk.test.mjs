@@ -38,7 +38,7 @@ async function staleAlone(t) {
   return { service, stale, survivor };
 }
 
-test("it stores new events, and shows the old ones only after the instance that ran on has returned", async (t) => {
+test("it stores new events, and shows the old ones only after the instance that ran longer has rejoined", async (t) => {
   const { service, stale, survivor } = await staleAlone(t);
   await say(stale, "new");
   assert.deepEqual(await late(stale), ROOMS.map(() => ["new"]));

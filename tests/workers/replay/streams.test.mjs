@@ -8,7 +8,7 @@ import { Page, range, serviceOf, text } from "./pages.mjs";
 
 await isolate();
 
-/** The handler outlasts the test, so no event that waits for it can arrive. @param {string} room */
+/** The handler runs longer than the test, so no event that waits for it can arrive. @param {string} room */
 const stream = (room) => [["join", room], ...range(5).map((n) => text(n, room)), ["emit", "finished", 1, room, null], ["sleep", 60_000]];
 const STREAMED = [...range(5).map((n) => ["text", n]), ["finished", 1]];
 
@@ -20,12 +20,13 @@ async function ask(page, room) {
 }
 
 for (const language of LANGUAGES) {
-  test(`${language}: a room without a past delays and reorders nothing, whichever instance owns it`, async (t) => {
+  test(`${language}: a room without stored events delays and reorders nothing, whichever instance owns it`, async (t) => {
     const service = serviceOf(language, {}, { test: t });
     const [one, other] = await service.addMany(2);
     await service.healthy();
     for (const room of range(8).map((n) => `answer ${n}`)) {
-      // A member gives the shard its subscription, so the asker needs a read of its own.
+      // With an earlier member, the shard is already subscribed to the room, so the new client's join needs a separate
+      // read.
       if (room > "answer 3") await (await Page.open(one)).do(["join", room]);
       assert.deepEqual(await ask(await Page.open(one), room), STREAMED, room);
     }
@@ -36,7 +37,7 @@ for (const language of LANGUAGES) {
     assert.doesNotMatch(one.program.output, /without its replay|without the order/);
   });
 
-  test(`${language}: with a short replay.hold a stream costs its replay, and a quick join does not`, async (t) => {
+  test(`${language}: with a short replay.hold a handler that streams gets no replay, but a quick join does`, async (t) => {
     const one = await serviceOf(language, { mode: "keep", env: { STARLING_REPLAY__HOLD: "100ms" } }, { test: t }).add();
     await (await Page.open(one)).do(text("old", "answer"));
     const asker = await Page.open(one);

@@ -28,7 +28,7 @@ for (const language of LANGUAGES) {
     const [first, second, third] = await service.addMany(3);
     await service.healthy();
 
-    await t.test("a value that reaches its owner after its successor does not replace that", async () => {
+    await t.test("an older value that reaches its owner late does not replace the newer one", async () => {
       const rooms = roomsOf("lot");
       const [seller, bidder] = [await Page.open(first), await Page.open(second, joining(rooms))];
       await third.machine.cutFrom(first.machine);

@@ -137,7 +137,7 @@ describe("a node that drains during a move", () => {
     const links = connects.mock.calls.map((call) => call.this);
     const joinLate = async (socket) => {
       await sleep(100);
-      // The `JOIN` crosses the end of the connection.
+      // The node closes the connection while the `JOIN` is still on its way.
       for (const link of links) link.cork();
       socket.join("late");
       const disconnected = next(socket, "disconnect");

@@ -1,5 +1,6 @@
-// An ordinary application whose capacity needs no processor: `work` blocks the process for the time that it names.
-// server.py is its twin. With REDIS_URL it has the Redis adapter, and FAREWELL selects what it does on SIGTERM.
+// An ordinary application with a limited capacity that uses no CPU: `work` blocks the process for the requested time.
+// server.py is the Python version. With REDIS_URL it has the Redis adapter, and FAREWELL selects what it does on
+// SIGTERM.
 
 import { createServer } from "node:http";
 import { hostname } from "node:os";
@@ -10,7 +11,7 @@ const NEWS_MS = 1000;
 const cell = new Int32Array(new SharedArrayBuffer(4));
 let excessMs = 0;
 
-/** A busy machine wakes the process late, which shortens the next block. @param {number} ms */
+/** Blocks the process. If a busy machine wakes it late, the next block is shorter by that much. @param {number} ms */
 function block(ms) {
   const end = performance.now() + ms - excessMs;
   Atomics.wait(cell, 0, 0, Math.max(0, ms - excessMs));

@@ -1,4 +1,4 @@
-"""The twin of server.mjs, on Uvicorn or, with SERVER=gevent, on Flask-SocketIO."""
+"""The Python version of server.mjs, on Uvicorn or, with SERVER=gevent, on Flask-SocketIO."""
 
 import os
 
@@ -27,7 +27,7 @@ excess = 0.0
 
 
 def block(ms: int) -> None:
-    """A busy machine wakes the process late, which shortens the next block."""
+    """Blocks the process. If a busy machine wakes it late, the next block is shorter by that much."""
     global excess
     end = time.monotonic() + ms / 1000 - excess
     usleep(max(0, round(ms * 1000 - excess * 1e6)))

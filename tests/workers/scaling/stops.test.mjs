@@ -1,4 +1,4 @@
-// An application that disconnects all its sockets on SIGTERM must not send away the users of other replicas.
+// An application that disconnects all its sockets on SIGTERM must not disconnect the users of other replicas.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -23,7 +23,7 @@ for (const [language, FAREWELL] of [["node", "all"], ["node", "each"], ["python"
 
     await service.stop(leaving);
     await farewells;
-    // News follows whatever the stopped replica has sent.
+    // The next `news` event arrives after any disconnect that the stopped replica has sent.
     await once(others[0].socket, "news");
     assert.deepEqual(others.map(({ disconnects }) => disconnects), [0, 0]);
     await until(() => users.spread[0] === 4, WAIT_MS, () => `all users to return: ${users.spread}`);

@@ -14,7 +14,10 @@ import { generate } from "./steps.mjs";
 /** @typedef {{refusal?: string, replies: string[], log: string[]}} Outcome */
 
 const LOG_WAIT_MS = 10_000;
-/** python-engineio leaves some generated sessions open without a reply. Giving up early only makes one sequence demand less. */
+/**
+ * python-engineio leaves some generated sessions open without a reply. A short wait is safe: at worst, the node is
+ * compared with fewer replies.
+ */
 const STOCK_WAIT_MS = 1_000;
 const notes = (log, namespace) => log.filter((entry) => entry.startsWith(`${namespace} note`));
 

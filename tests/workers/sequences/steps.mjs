@@ -7,7 +7,7 @@
 const NAMESPACES = ["/", "/a"];
 /** No sequence leaves this namespace, so an event for it is valid whenever its POST ends. */
 const KEPT = "/kept";
-/** Engine.IO packets that have no place where they are sent. */
+/** Engine.IO packets that are invalid at the points where a sequence sends them. */
 const MISPLACED = ["3", "3probe", "5", "6", "0", "2", "2probe"];
 
 const prefix = (namespace) => (namespace === "/" ? "" : `${namespace},`);
@@ -56,7 +56,7 @@ class Generator {
     this.steps.push(["send", ...this.#unsent.splice(0, count)]);
   }
 
-  /** Whether to take a step, which the stock server is or is not expected to accept. */
+  /** Whether to take a step: always if the stock server should accept it, and otherwise one time in ten. */
   #dares(isAccepted) {
     return isAccepted || this.#random.oneIn(10);
   }

@@ -39,7 +39,7 @@ describe("on one machine", { concurrency: 2 }, () => {
     });
   }
 
-  test("a second instance with the same variables learns how to share the rooms", async (t) => {
+  test("a second instance with the same variables prints how to share the rooms", async (t) => {
     const [first, second] = [await create(t), await create(t)];
     const cluster = clusterOf(first);
     await start(first, [], cluster).serving();

@@ -42,7 +42,7 @@ describe("the servers of starling start", { concurrency: 3 }, () => {
       }`);
     release("one");
     await app.start(["--adapter", "replace", "node", "server.js"]).serving();
-    // The loop below adds a client in each turn, so it must not start while a child or the observer is missing.
+    // The loop below adds a client in each iteration, so it must not start while a child or the observer is missing.
     const workers = async () => (await (await fetch(`${app.admin[1]}/api/workers`)).json()).nodes[0].workers;
     await app.until(async () => (await workers()).filter(({ state }) => state === "active").length === 2);
     const first = app.client({ transports: ["polling"] });

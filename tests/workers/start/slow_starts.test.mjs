@@ -58,7 +58,7 @@ describe("a restart", { concurrency: 2 }, () => {
     await app.until(() => client.connected);
   });
 
-  test("of a stock server prints no figures", async (t) => {
+  test("of a stock server prints no statistics", async (t) => {
     const app = await service(t, `${site("page")} server.maxConnections = 99; server.listen(PORT);`);
     await app.serving();
     const output = await restart(app);

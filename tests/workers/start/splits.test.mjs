@@ -33,7 +33,7 @@ describe("several processes of the application's own", { concurrency: 2 }, () =>
     assert.equal(await greeting(app), "page as a worker");
   });
 
-  test("do not include a pool or a successor, which does not repeat the broadcasts", async (t) => {
+  test("need no flag for a pool process or a replacement process, and a replacement repeats no broadcast", async (t) => {
     const primary = `
       cluster.fork({ POOL: "1" });
       const first = cluster.fork().on("message", () => cluster.fork().on("message", () => first.kill()));`;
@@ -67,7 +67,7 @@ describe("in a cluster", { concurrency: 2 }, () => {
     assert.equal(await greeting(declared, declared.port, { path: "/side" }), "side as stock");
   });
 
-  test("so is one on another port", async (t) => {
+  test("a second server on another port is refused too", async (t) => {
     const source = `${SERVER} server.on("listening", () => require("socket.io")(PORT + 6, { path: "/staff" }));`;
     await refused(await instance(t, source), /--local-server \/staff$/);
   });

@@ -1,7 +1,7 @@
 // Chooses the comparisons of a run, because all of them would take too long for CI.
 //
-// Each run compares the scenarios marked `always`, and one of `SHARES` equal shares of all scenarios.
-// The commit decides which, so a second run of a commit repeats the first.
+// Each run compares the scenarios marked `always`, and one of `SHARES` equal shares of all scenarios. The commit
+// selects the share, so every run of one commit compares the same scenarios.
 
 import { spawnSync } from "node:child_process";
 

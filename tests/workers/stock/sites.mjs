@@ -103,7 +103,7 @@ export class Site {
     return this.#host.listens(this.port);
   }
 
-  /** Waits until an exit of the application is a crash, and no longer a failed start. */
+  /** Waits until the supervisor would count an exit of the application as a crash, and no longer as a failed start. */
   established() {}
 
   replaced() {
@@ -197,7 +197,7 @@ class StartSite extends Site {
     await this.started();
   }
 
-  /** The first client can come and go before the supervisor's next look at the process. */
+  /** The first client can connect and leave before the supervisor's next check of the process. */
   established() {
     return until(() => this.output.includes("the application serves"), START_MS, () => "the supervisor's report");
   }

@@ -62,7 +62,7 @@ async function stallBesideJournal(app) {
 const flooding = (request, awaitsResponse) => (app) => flood(app, { count: connections, from: FLOODER, request, awaitsResponse });
 const polling = (sessionsPerWave) => (app) => floodOfPolls(app, { count: connections, from: FLOODER, sessionsPerWave });
 
-/** The quiet polling clients of one public address, such as a proxy, must outlast a nearly full container. */
+/** The idle polling clients of one public address, such as a proxy's, must stay connected while memory is nearly full. */
 async function pollThroughProxy(app, group) {
   const users = await crowd(app, 300, { agent: new http.Agent({ localAddress: FLOODER }), transports: ["polling"], auth: { stalls: true } });
   await fill(app, group, 0.87);

@@ -51,7 +51,7 @@ test("it gets no new session, but keeps its polling clients and its requests", a
   assert.equal(await handshake(app, OTHER), 101);
 });
 
-test("its polls are cut before they take the last of the memory", async (t) => {
+test("the node closes its polls before they use up the memory", async (t) => {
   const { app, container, fill } = await contained(t);
   const [visitor] = await crowd(app, 1, { agent: new http.Agent({ localAddress: OTHER }), transports: ["polling"] });
   await fill(0.7);

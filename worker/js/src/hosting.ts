@@ -12,7 +12,7 @@ export interface Hosting {
   readonly server: Server | undefined;
   /** The private port for pages. */
   readonly port: number | undefined;
-  /** Whether the application has closed that server. */
+  /** Whether the application has closed the server whose pages the node forwards. */
   readonly isClosed: boolean;
   readonly router: { readonly token: string };
   peerOf(address: string): string;

@@ -31,7 +31,7 @@ export function adoptParser(io: Server): void {
   setParser(io, extension ? { ...defaultParser, ...parserWithDates(extension) } : defaultParser);
 }
 
-/** Undefined for a MessagePack parser that sends a date as its text. */
+/** The extension with which the server's MessagePack parser encodes dates. Undefined if it sends them as text. */
 function dateExtensionOf(io: Server): DateExtension | undefined {
   const [encoded] = encoderOf(io).encode({ ...EMPTY, data: [new Date(0)] }) as [Uint8Array];
   const hex = Buffer.from(encoded).toString("hex");

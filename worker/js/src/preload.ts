@@ -20,6 +20,6 @@ function install(): void {
 
 const missing = missingPermissions();
 if (missing.length === 0) install();
-// Without these two, the preload cannot even reach the supervisor.
+// Without these two permissions, the preload cannot even reach the supervisor.
 else if (!missing.includes("--allow-env") && !missing.includes("--allow-net"))
   leaveAsStock(`it runs on Deno without ${missing.join(" and ")}, which a worker needs`);

@@ -34,7 +34,7 @@ export class Profiler {
   readonly #sent = new WeakMap<Link, string>();
   #handlers = false;
   #presence: true | undefined;
-  /** Stays true, because a listener that was added with `once` is gone after its signal. */
+  /** Whether the application handles its stop signal. It stays true, because the signal removes a `once` listener. */
   #handlesSignal = false;
   #isClosing = false;
   #lingers = false;
@@ -85,13 +85,16 @@ export class Profiler {
     this.update();
   }
 
-  /** Lets a node that is shutting down close its port, because a closing worker waits for its last page. */
+  /**
+   * Reports that the worker is closing, so that a node in shutdown closes its port. The worker waits for its last HTTP
+   * request, and an open port would bring new ones.
+   */
   noteClosing(): void {
     this.#isClosing = true;
     this.update();
   }
 
-  /** Sets whether the nodes assign only the clients of open keys to this worker. */
+  /** Sets whether the nodes send this worker only the clients whose `workers.route_by` key it already holds. */
   linger(isOn: boolean): void {
     this.#lingers = isOn;
     this.update();

@@ -11,7 +11,7 @@ export const { setImmediate: nextTurn, setTimeout: sleep } = promises;
 
 let isCreating = false;
 
-/** Whether the timer that is being created is one of this package. */
+/** Whether this package, and not the application, is creating the current timer. */
 export function isOwnTimer(): boolean {
   return isCreating;
 }

@@ -40,7 +40,9 @@ export interface StarlingOptions {
   serveClients?: boolean;
   /** The port of this worker's pages, for `workers.serve_http`. Default: that of the attached HTTP server. */
   httpPort?: number | undefined;
-  /** With `false`, a client is admitted although its handshake cannot pass all checks of the HTTP server. Default: true. */
+  /**
+   * With `false`, the worker admits a client even if it cannot run all checks of the HTTP server on it. Default: true.
+   */
   requireGuards?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;

@@ -219,7 +219,7 @@ export class Worker implements Starling {
     return this.#closer.drain(milliseconds(window));
   }
 
-  /** Resolves when the events received so far have been handled, and the sessions are saved. The connections stay. */
+  /** Resolves when the events received so far have been handled, and the sessions are saved. Closes no connection. */
   async settle(): Promise<void> {
     await this.#closer.settle();
     this.#sessions.saver.saveAll();
@@ -236,12 +236,12 @@ export class Worker implements Starling {
     this.#keys.keep(isOn);
   }
 
-  /** Sets whether this worker gets only the clients of its open keys. */
+  /** Sets whether this worker gets only the clients whose `workers.route_by` key it already holds. */
   linger(isOn: boolean): void {
     this.#profiler.linger(isOn);
   }
 
-  /** The numbers of its connections and of its keys, on all nodes. */
+  /** How many connections and `workers.route_by` keys this worker has, on all nodes. */
   get load(): [clients: number, keys: number] {
     return [this.#engine.clientsCount, this.#keys.count];
   }
@@ -390,7 +390,8 @@ export class Worker implements Starling {
       case "closed":
         return this.#endings.closed(connection, frame.reason);
     }
-    // The node applies the socket's later joins and leaves after this change, also those of the adapter's listeners.
+    // SEEN makes the node order the socket's later joins and leaves after this change, including those that the
+    // adapter's listeners make.
     if ("rooms" in frame && connection.link.takesSeen) connection.link.send(frames.seen(connection.conn));
     const socket = connection.entry(frame.namespace)?.socket;
     if (!socket?.connected) return;

@@ -7,25 +7,30 @@ import { LINK_ENDS, indexBy } from "./record.mjs";
 
 /** How long after a crash or a freeze the nodes may still repeat events. */
 const REPEATS_MS = 15_000;
-/** With `resume`, a worker gives this reason to a socket that moves or has only had a trial. Its user stays online. */
+/**
+ * With `resume`, the disconnect reason of a socket that moves, or that was only a copy to try the new worker's
+ * middleware. Its user stays online.
+ */
 const MOVE_REASON = "server shutting down";
 
-/** When the socket of an admission ended in that worker. A move is no end, and a killed worker records none. */
+/** When the worker that admitted a socket saw it disconnect. Infinity if the socket has moved, or the worker was killed. */
 function endOf(record, { id, source, at }) {
   const isEnd = (entry) => entry.source === source && entry.at >= at && !(record.resume && entry.reason === MOVE_REASON);
   return record.disconnectsOf(id).find(isEnd)?.at ?? Infinity;
 }
 
 /**
- * The periods in which a tab's connections kept its user online. They have the application's times, because the clients' process can lag.
- * The client's own time of an end counts if it is earlier, as after a silent loss of its network, or if no worker has recorded one.
+ * The periods in which a tab's connections kept its user online. They use the application's timestamps, because the
+ * clients' process can lag.
+ * The client's own disconnect time is used if it is earlier, as after a silent loss of its network, or if no worker has
+ * recorded one.
  */
 function* periodsOf(record, tab) {
   for (const [index, { id, at, endedAt = Infinity }] of tab.connections.entries()) {
     // A recovered socket has the id of its earlier connections.
     const since = tab.connections[index - 1]?.endedAt ?? -Infinity;
     const admissions = record.admissionsOf(tab.name).filter((entry) => entry.id === id && entry.at > since && entry.at <= endedAt);
-    // Attempts that the client gave up can precede the connection's first admission, and moves can follow it.
+    // Skip the admissions of attempts that the client gave up, and the later ones that come from moves between workers.
     const first = admissions.findLast((entry, n) => entry.at <= at && (n === 0 || endOf(record, admissions[n - 1]) <= entry.at));
     const end = Math.min(endedAt, first ? endOf(record, admissions.at(-1)) : Infinity);
     const admittedAt = first?.at ?? at;

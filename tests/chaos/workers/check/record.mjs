@@ -35,7 +35,10 @@ export function indexBy(items, keyOf) {
   return (key) => groups.get(key) ?? [];
 }
 
-/** The nodes on which a connection or a handshake can depend. A client cannot see whether its session has left the first. */
+/**
+ * The nodes on which a connection or a handshake can depend. A client cannot see whether its session has moved away
+ * from the node of its handshake.
+ */
 export const nodesOf = ({ node, via = [] }) => [...new Set([node, ...via])];
 export const labelOf = ({ source, n }) => `${source}#${n}`;
 export const isHistory = ({ to }) => to.startsWith("chat:");

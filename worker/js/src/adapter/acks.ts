@@ -1,7 +1,7 @@
 // Collects the nodes' counts and the clients' acks for one broadcast.
 //
-// If a node is gone, or stays silent until its clients have left, the acks of this worker's clients there time out, and
-// the others are left out.
+// If a node is gone, or stays silent until its clients have left, the acks of this worker's own clients on that node
+// time out, and those of other workers' clients are left out of the result.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { type Link, nextRequest } from "../link/link.js";

@@ -51,7 +51,10 @@ export class Broadcaster {
     return this.#number;
   }
 
-  /** Any exception but the `sender` stands for a user, who has another id after a reload and must not get the event. */
+  /**
+   * Sends a broadcast to the nodes. An event that excludes any socket but the `sender` is not stored for replay: the
+   * excluded user has another socket id after a page reload, and would then receive it.
+   */
   broadcast(target: Target, flags: number, packet: Packet, event?: unknown, sender?: string): void {
     const { rooms, except } = target;
     const isForAll = !(flags & LOCAL) && (except.length === 0 || (except.length === 1 && except[0] === sender));
@@ -70,7 +73,10 @@ export class Broadcaster {
     if (!isStored && this.rules.retains(event)) this.retain(target, isForAll, packet);
   }
 
-  /** Must follow a retained event that is no publish. It becomes the value of its rooms, or else removes theirs. */
+  /**
+   * Updates the rooms' retained event after a broadcast that was not sent as PUBLISH. With `isValue` the packet becomes
+   * the retained event; otherwise the node deletes the one that it has.
+   */
   retain(target: Target, isValue: boolean, packet: Packet): void {
     const link = (this.#submitter ??= this.#chooseSubmitter());
     if (link?.takesValues) link.send(frames.retain(target, isValue, packet));

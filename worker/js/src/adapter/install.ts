@@ -69,7 +69,7 @@ export class Adapters {
     for (const { adapter } of this.#namespaces.values()) this.#roomReads.watch(adapter.rooms);
   }
 
-  /** Limits the last disconnects of an application without an adapter to this process. */
+  /** After the stop signal, makes an application without an adapter disconnect only the sockets of this process. */
   watchStop(hasSignal: () => boolean): void {
     this.#services.lastCalls.applyWhile(() => this.#use.name === null && hasSignal());
   }

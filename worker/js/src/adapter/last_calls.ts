@@ -1,4 +1,4 @@
-// Keeps a stopping process from disconnecting the users of the others.
+// Keeps a stopping process from disconnecting the clients of other processes.
 //
 // An application that was written for one process may disconnect all its sockets on SIGTERM. In a cluster that would
 // reach every user, and a client that the server has disconnected never reconnects.
@@ -25,7 +25,7 @@ export class LastCalls {
     this.#applies = condition;
   }
 
-  /** Returns the function that takes the result of this call of `fetchSockets`. */
+  /** Notes a call of `fetchSockets`. The caller passes the sockets of other processes to the returned function. */
   beginFetch({ rooms }: BroadcastOptions): (remote: unknown[]) => void {
     if (rooms.size > 0 || !this.#applies()) return () => {};
     return (remote) => (remote as { id: string }[]).forEach(({ id }) => this.#listed.add(id));

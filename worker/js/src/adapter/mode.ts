@@ -2,7 +2,7 @@
 
 import { prototypesOf } from "../hosts/socket_io.js";
 
-/** The classes of `@socket.io/cluster-adapter`, to whose names a bundler may add something. */
+/** Matches the class names of `@socket.io/cluster-adapter`, also after a bundler has added `_` or a number. */
 const CLUSTER_ADAPTER = /^_?(Node)?ClusterAdapter\d*$/;
 
 /**
@@ -39,7 +39,7 @@ export function extendsClusterAdapter(adapter: object): boolean {
   return prototypesOf(adapter).some(isClusterAdapter);
 }
 
-/** The base class of several adapters for databases has the same name. */
+/** Also checks the source, because the base class of several database adapters has the same name. */
 function isClusterAdapter({ constructor }: object): boolean {
   return CLUSTER_ADAPTER.test(constructor.name) && String(constructor).includes("process.send(");
 }

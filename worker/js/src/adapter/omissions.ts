@@ -16,7 +16,7 @@ export class Omissions {
     this.#report = report;
   }
 
-  /** For how many ticks after its last sign of life a machine is waited for. */
+  /** How many ticks a query waits for a silent machine, counted from its last sign of life. */
   get patience(): number {
     return this.#cluster.absences.patience;
   }

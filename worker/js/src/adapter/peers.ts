@@ -37,7 +37,7 @@ interface Pending {
   /** The absent workers that are no longer waited for. */
   omitted: string[];
   results: unknown[];
-  /** Present if the timeout begins again while a peer is absent. */
+  /** The request's timer, if it restarts for as long as a peer is absent (silent, but not yet considered gone). */
   readonly postponed: NodeJS.Timeout | undefined;
   finish(error?: string): void;
 }
@@ -87,7 +87,7 @@ export class Peers {
     this.#handlers.set(type, { handler, ordered: true });
   }
 
-  /** Handles the messages of `leave` and `sendTo`, before the link's next frame. */
+  /** Registers a handler for messages that `leave` or `sendTo` has sent. It runs before the link's next frame. */
   onImmediate<Body>(type: string, handler: (body: Body) => void): void {
     this.#handlers.set(type, { handler, ordered: false });
   }
@@ -103,8 +103,9 @@ export class Peers {
   }
 
   /**
-   * Collects the results of all peers. One that leaves is not waited for, and an absent one until its clients have left.
-   * Only a timeout that `isExplicit` ends that wait, because a caller that has never had an adapter expects no failure.
+   * Sends a request to all peers, and collects their results. It stops waiting for a peer that leaves, and waits for a
+   * silent one until that peer's clients have timed out. `timeout` cuts that wait short only with `isExplicit`, because
+   * an application that was written without an adapter does not expect the call to fail.
    */
   request(type: string, body: unknown, timeout: number, isExplicit = false): Promise<Outcome> {
     const [request, receivers] = [++this.#lastRequest, this.#receivers()];
@@ -131,7 +132,7 @@ export class Peers {
 
   /** Keeps the peers from waiting for this worker once its links have ended. */
   leave(): void {
-    // It goes through every node, so that it survives the loss of one.
+    // The message goes through every node, so that it survives the loss of one.
     if (this.count > 0) this.#cluster.sendToAll(frames.relay("", encodeValue({ type: "leaving", body: this.ownId })));
   }
 
@@ -242,7 +243,7 @@ export class Peers {
   }
 }
 
-/** Handles a message of an unknown type, so that a worker of another version does not wait for the response. */
+/** Replies to a message of an unknown type with no results, so that a worker of another version does not wait. */
 function ignore(_body: never, respond: Respond | undefined): void {
   respond?.([]);
 }

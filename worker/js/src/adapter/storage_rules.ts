@@ -1,8 +1,8 @@
-// Which broadcasts the nodes store. Their settings differ during a rolling deploy.
+// Decides which broadcasts the nodes store. The nodes' settings can differ during a rolling deploy.
 //
-// A room has a history if any node gives it one, because the new code may already use it. An event is replayed only if
-// all nodes name it, because the clients of another node would not be recognized when they reconnect. A retained
-// event takes the same path, and the node stores it apart.
+// A room has a history if any node's settings give it one, because the new code may already use it. An event is
+// replayed only if all nodes list its name, because the clients of any other node would not be recognized when they
+// reconnect. The same rule applies to a retained event, which the node stores separately.
 
 import type { NodeSettings } from "../wire/inbound.js";
 import type { Target } from "../wire/outbound.js";
@@ -14,7 +14,7 @@ export class StorageRules {
   readonly #byNode = new Map<string, Pick<NodeSettings, "history" | "replay">>();
   #history: readonly string[] = [];
   #events = new Set<string>();
-  /** Those of the events that are retained. */
+  /** The names in `#events` that are retained events. */
   #retained = new Set<string>();
   /** The `replay.rooms` of each node that has any. */
   #replayRooms: readonly string[][] = [];
@@ -51,7 +51,7 @@ export class StorageRules {
     return !this.hasHistory(room) && this.#replayRooms.every((patterns) => patterns.some((it) => matches(it, room)));
   }
 
-  /** Whether an event for all members of these rooms is stored by its name. */
+  /** Whether a broadcast of this event to all members of the target is stored for replay. */
   isForReplay(event: unknown, { rooms }: Target): boolean {
     return this.hasReplay && this.#events.has(nameOf(event)) && rooms.length <= 1 && this.replays(rooms[0]);
   }

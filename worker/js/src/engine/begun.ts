@@ -1,24 +1,26 @@
-// The promises and timers that a handler has begun. After a join, one of them may still refuse the visitor.
+// Tracks the promises and timers that an event handler has created. After the handler has joined a room, one of them
+// may still finish a check and remove the socket, so the room's replay waits for them.
 //
-// Hooks record them, because a reaction on a promise would hide its unhandled rejection.
+// Async hooks record them, because calling `then` on a promise would hide its unhandled rejection.
 //
-// Invariant: the hooks run only for a handler that has joined, and during the call of one that is likely to.
+// Invariant: the hooks are enabled only after a handler has joined a room, and during the call of one that is likely
+// to.
 
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
 import { delayOf, isPending } from "../hosts/node.js";
 import { isOwnTimer, performance } from "../timers.js";
 
-/** For so long after its join, what a handler has begun counts as its work. */
+/** For how long after a join the handler's pending promises and timers can delay the replay. */
 export const BEGUN_MS = 2000;
-/** The most promises and timers of one handler, and the most names of events. */
+/** The most promises and timers that are tracked for one handler, and the most event names in `hasJoined`. */
 const BEGUN_MAX = 512;
 const EVENTS_MAX = 1024;
 
 type Begun = Promise<unknown> | { timer: NodeJS.Timeout; since: number };
 
 const current = new AsyncLocalStorage<Handler | undefined>();
-/** For each event that has had a handler, whether any of those has joined. */
+/** For each event name whose handler has run, whether any of those runs has joined a room. */
 const hasJoined = new Map<string, boolean>();
 const timerHook = createHook({
   init(_id, type, _trigger, timer) {
@@ -42,17 +44,20 @@ function removeRecorder(): void {
   stopPromiseHook?.();
 }
 
-/** An interval counts until its first run. A timer that ends too late to matter does not count. */
+/**
+ * Whether a promise or a timer is still pending. An interval is pending until its first run, and a timer with a delay
+ * above `BEGUN_MS` never is.
+ */
 function isOpen(begun: Begun): boolean {
   if (!("timer" in begun)) return isPending(begun);
   const delay = delayOf(begun.timer);
   return delay !== undefined && delay <= BEGUN_MS && performance.now() < begun.since + delay;
 }
 
-/** One call of a listener, with everything that follows from it. */
+/** One call of an event listener, with the asynchronous work that it starts. */
 export class Handler {
   readonly since = performance.now();
-  /** Identifies its connection. */
+  /** Identifies the connection whose event is being handled. */
   readonly owner: object;
   readonly #event: string;
   #begun: Begun[] = [];
@@ -73,7 +78,10 @@ export class Handler {
     return current.run(undefined, call);
   }
 
-  /** A handler can begin its check before it joins. */
+  /**
+   * Calls the listener, and records its promises and timers, because it may start a check before it joins a room.
+   * Events whose handlers have run without ever joining are not recorded.
+   */
   run<T>(call: () => T): T {
     if (hasJoined.get(this.#event) === false) return current.run(this, call);
     if (hasJoined.size < EVENTS_MAX && !hasJoined.has(this.#event)) hasJoined.set(this.#event, false);
@@ -85,7 +93,7 @@ export class Handler {
     }
   }
 
-  /** Records what the handler begins from now on, until `release`. */
+  /** Records the promises and timers that the handler creates from now on, until `release`. */
   noteJoin(): void {
     if (hasJoined.has(this.#event)) hasJoined.set(this.#event, true);
     this.#record();
@@ -110,7 +118,7 @@ export class Handler {
     return this.#hasOverflowed || this.#begun.length > 0;
   }
 
-  /** Lets go of the promises, because a timer or a connection that the handler has opened can keep it for long. */
+  /** Drops the recorded promises. A timer or a connection that the handler has opened can keep this object alive. */
   forget(): void {
     if (this.#recorders === 0) this.#begun = [];
   }

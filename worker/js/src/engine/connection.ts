@@ -217,9 +217,10 @@ export class Connection extends CompactEmitter {
   }
 
   /**
-   * Whether a frame must wait for the next turn. socket.io handles events, acks and disconnects after different numbers
-   * of ticks, so within one turn a disconnect would overtake the client's last event. Packets of one type keep their
-   * order, except that socket.io closes the connection at once for a packet that is out of place.
+   * Whether a frame must wait for the link's next turn (see link/link.ts). socket.io handles events, acks and
+   * disconnects after different numbers of ticks, so within one turn a disconnect would overtake the client's last
+   * event. Packets of one type keep their order, except that socket.io closes the connection at once for a second
+   * CONNECT to a namespace, and for any other packet before the socket is connected.
    */
   mustWait(packet: packets.Packet | undefined): boolean {
     if (this.#lastTurn !== this.link.turn) return false;

@@ -1,5 +1,5 @@
-// CORS under `starling start` while it cannot be left to the application: the operator has set `allowed_origins`, or the
-// node forwards no pages.
+// CORS under `starling start` for the cases in which the node cannot leave it to the application: the operator has set
+// `allowed_origins`, or the node forwards no pages.
 
 import type { ServerOptions } from "socket.io";
 import type { Handshake } from "../wire/inbound.js";

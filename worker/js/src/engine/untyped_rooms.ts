@@ -1,6 +1,7 @@
-// The memberships that a node holds without a type, so that they count for the room 7 and the room "7" alike.
+// Tracks the room memberships that a node has stored without a type (number or text). Each counts for both the room 7
+// and the room "7".
 //
-// Invariant: such a membership stays without a type until it ends, as it does on the node.
+// Invariant: such a membership stays untyped until the socket leaves the room, as it does on the node.
 
 import type { Socket } from "socket.io";
 import { nameOf } from "../wire/room_names.js";
@@ -16,14 +17,14 @@ export function forgetUntyped(socket: Socket, room: unknown): void {
   namesBySocket.get(socket)?.delete(nameOf(room));
 }
 
-/** Whether the socket's node tells this room from its twin. A node of 0.7.0 never does. */
+/** Whether the socket's node distinguishes this room by type, as 7 from "7". A node of 0.7.0 never does. */
 export function isTyped(socket: Socket, room: unknown): boolean {
   if (typeOf(room) === undefined) return false;
   const { link } = socket.conn as { link?: { hasTypes: boolean } };
   return link?.hasTypes !== false && !namesBySocket.get(socket)?.has(nameOf(room));
 }
 
-/** The names of rooms in a frame for the socket's node. */
+/** Encodes the rooms for a frame to the socket's node, with their types where that node uses them. */
 export function namesFor(socket: Socket, rooms: Iterable<unknown>): string[] {
   return Array.from(rooms, (room) => (isTyped(socket, room) ? typedNameOf(room) : nameOf(room)));
 }

@@ -45,7 +45,7 @@ let running: Durations | undefined;
 let runningSince = 0;
 
 export class Work {
-  /** If set, it calls each listener. */
+  /** If set, each call of a listener goes through this wrapper. */
   static around: ((work: Work, event: string, call: () => unknown) => unknown) | undefined;
   readonly #timings: Timings | undefined;
   /** The groups with unfinished work, newest first. */

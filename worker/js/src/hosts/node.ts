@@ -55,7 +55,7 @@ export function closeListener(server: Server): void {
   ofServer(server)._handle = null;
 }
 
-/** The package works without these: the node then opens a server's port anew. */
+/** Internal bindings of Node.js. They are optional: without them, the node reopens a server's port. */
 interface Bindings {
   binding(name: "pipe_wrap"): { Pipe: new (type: number) => IpcPipe; constants: { IPC: number } };
   binding(name: "stream_wrap"): { WriteWrap: new () => object };
@@ -67,8 +67,9 @@ interface IpcPipe {
 }
 
 /**
- * An unconnected Unix socket that can pass a server's descriptor, which Node.js offers only towards a child process.
- * `send` returns whether it has done so. Throws if Node.js withholds its bindings, as with `--permission`.
+ * Creates an unconnected Unix socket that can send a server's file descriptor; the public API of Node.js can send one
+ * only to a child process. `send` returns whether it succeeded. Throws if Node.js denies access to its bindings, as
+ * with `--permission`.
  */
 export function descriptorChannel(): { socket: Socket; send(text: string, server: Server): boolean } {
   const [bindings, wasSilent] = [process as unknown as Bindings, process.noDeprecation];
@@ -142,13 +143,13 @@ export function removeRawHeader(request: IncomingMessage, index: number): void {
 
 // Timers
 
-/** Without these, no timer of a joining handler delays a replay. */
+/** Private fields of a timer. If Node.js removes them, a replay no longer waits for a handler's timers. */
 interface TimerInternals {
   _destroyed?: boolean;
   _idleTimeout?: number;
 }
 
-/** The delay of a timer, until it has been cleared or has run for the last time. */
+/** The delay of a timer, or undefined once it has been cleared or has run for the last time. */
 export function delayOf(timer: NodeJS.Timeout): number | undefined {
   const internals = timer as TimerInternals;
   return internals._destroyed ? undefined : internals._idleTimeout;

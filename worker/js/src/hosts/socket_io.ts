@@ -125,7 +125,9 @@ export function overrideAdmission(namespace: Namespace, override: (stock: Admiss
 
 interface OperatorInternals {
   adapter: Adapter;
-  /** Without it, no broadcast with an exception is stored. */
+  /**
+   * Carries the sender's id. If socket.io removes this field, no broadcast that excludes a socket is stored for replay.
+   */
   flags?: object;
 }
 
@@ -250,10 +252,10 @@ export function overrideSteps(prototype: Socket, steps: Partial<SocketSteps> & T
 
 const SENDER = Symbol("sender");
 
-/** The socket whose `to`, `except` or `broadcast` has begun a broadcast with these flags. */
+/** The id of the socket whose `to`, `except` or `broadcast` has created these flags. */
 export const senderOf = (flags: object | undefined) => (flags as { [SENDER]?: string } | undefined)?.[SENDER];
 
-/** Makes the broadcasts of a prototype's sockets name their sender. Each further operator copies the flags. */
+/** Records the sender's id in the flags of each socket's broadcasts. Chained operators copy the flags. */
 export function markSenders(prototype: Socket, base: Socket): void {
   ofSocket(prototype).newBroadcastOperator = function (this: SocketInternals) {
     const operator = ofSocket(base).newBroadcastOperator.call(this);

@@ -31,7 +31,7 @@ export class Absences {
   readonly #departed = new Set<string>();
   #patienceMs = DEFAULT_PATIENCE_MS;
 
-  /** The ticks without a sign of life after which a machine counts as gone, because its clients have left it. */
+  /** How many ticks a machine can be silent before it counts as gone. By then its clients have timed out. */
   get patience(): number {
     return Math.ceil(this.#patienceMs / TICK_MS);
   }
@@ -50,7 +50,7 @@ export class Absences {
     return { absent, expired };
   }
 
-  /** Takes the settings of a node. */
+  /** Takes the timeout from a node's heartbeat settings. */
   configure({ ping_interval_ms, ping_timeout_ms }: NodeSettings): void {
     this.#patienceMs = ping_interval_ms + ping_timeout_ms;
   }

@@ -14,7 +14,7 @@ export type Seeds = readonly [URL, ...URL[]];
 
 /** Throws if an address, or an option for reaching it, is invalid. */
 export function seedsOf(options: Pick<StarlingOptions, "url" | "tls" | "key">): Seeds {
-  // Under `starling check`, no setting may lead to another node.
+  // Under `starling check`, the worker links only to the check's node, whatever its options and variables are.
   if (process.env.STARLING_RUN_CHECK_URL) return [parse(process.env.STARLING_RUN_CHECK_URL)];
   const configured = options.url ?? (process.env.STARLING_URL || clusterUrls());
   const texts = [configured].flat().flatMap((item) => String(item).split(","));

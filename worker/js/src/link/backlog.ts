@@ -102,7 +102,7 @@ export class Backlog {
     this.#receivers.set(node, { confirmed: this.#confirmedBy(node), until: this.#ticks + ABSENT_TICKS_MAX });
   }
 
-  /** Whether every operation that the node has not confirmed is still here. */
+  /** Whether the backlog still has every operation that the node has not confirmed. */
   canResend(node: Node): boolean {
     this.#seal();
     return this.#dropped.visible <= this.#confirmedBy(node).last;

@@ -11,7 +11,9 @@ export class BusyTime {
   #idleAtBeginning = performance.nodeTiming.idleTime;
   #hasReported = false;
 
-  /** Ends a period, and returns its fields of `TIMINGS`. An idle process returns only those of its first period. */
+  /**
+   * Ends a period, and returns its fields for `TIMINGS`. After the first period, it returns nothing for an idle one.
+   */
   take(): { busy_ms: number; elapsed_ms: number } | undefined {
     const [now, idle] = [performance.now(), performance.nodeTiming.idleTime];
     const elapsed = Math.min(now - this.#beganAt, MS_MAX);

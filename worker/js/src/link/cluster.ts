@@ -33,7 +33,7 @@ import type { Transport } from "./transport.js";
 
 const DRAIN_POLL_MS = 10;
 const TIMINGS_TICKS = 4;
-/** A node holds operations behind a stored event for less than this: 5 s. */
+/** An upper bound on how long a node delays later operations while it stores an event: 5 s. */
 const HELD_TICKS = 20;
 /** How long a worker that closes waits for the links over which it must resend operations. */
 const RELINK_MS = 3000;
@@ -65,7 +65,7 @@ interface View {
   node: Member["node"];
   origin: string;
   members: Member[];
-  /** The nodes of a listing that has been read, and still waits for its turn. */
+  /** The nodes in a CLUSTER frame that has been read, but still waits behind other frames. */
   ahead?: Member[] | undefined;
   workers: string[];
   /** Those of `workers` that the node supervises. */
@@ -186,13 +186,13 @@ export class Cluster {
     return this.#fanout.share(run, volatile, except);
   }
 
-  /** Must precede the frames of a stored event. */
+  /** Call this before sending the frames of an event that the nodes store. */
   beginPublish(): void {
     this.#publishedAt = tickCount();
     this.stamp();
   }
 
-  /** Makes each node apply the later frames after the removals that this worker can know. */
+  /** Sends a stamp, so that each node applies later frames only after the removals that this worker has received. */
   stamp(): void {
     const stamp = this.backlog.removals.takeUnsent();
     if (stamp) for (const link of this.#fanout.share(stamp, false, undefined)) link.send(stamp);
@@ -418,7 +418,9 @@ export class Cluster {
     }
   }
 
-  /** Takes only the nodes, because the list of workers must keep its place among their messages. */
+  /**
+   * Applies the node list of a CLUSTER frame early. Its worker list must stay in order with those workers' messages.
+   */
   readonly #ahead = (link: Link, nodes: Member[]): void => {
     const view = this.#views.get(link);
     if (!view || view.settle) return;
@@ -449,11 +451,14 @@ export class Cluster {
     this.#discovery.discover();
   }
 
-  /** A leave of no rooms changes nothing, but the nodes announce it, and later events wait for it. */
+  /** Sends a bulk leave of no rooms. It changes nothing, but the nodes announce it, so later events wait for it. */
   readonly #shareRemoval = (namespace: string, id: string): void =>
     this.sendPark(frames.bulkLeave({ namespace, rooms: [id], except: [] }, LOCAL, []));
 
-  /** The process's own node applies a removal before any peer sees its effects, unless it waits behind a stored event. */
+  /**
+   * As `#shareRemoval`, but only shortly after a stored event, which can delay a removal. At other times the process's
+   * own node applies the removal before any peer sees its effects.
+   */
   readonly #shareIfHeld = (namespace: string, id: string): void => {
     if (tickCount() - this.#publishedAt < HELD_TICKS) this.#shareRemoval(namespace, id);
   };

@@ -1,6 +1,7 @@
 // Chooses the transport of each new link: a carried one if the home node can open it, and otherwise a socket.
 //
-// Invariant: only a stalled link without clients gives way to a socket, because a new link closes those of the old one.
+// Invariant: a socket replaces a stalled carried link only if that has no clients, because a new link disconnects the
+// clients of the old one.
 
 import { messageOf } from "../errors.js";
 import { sleep } from "../timers.js";
@@ -38,7 +39,7 @@ export class Connector {
   readonly #home: () => Link | undefined;
   readonly #stopped: AbortSignal;
   readonly #stalled = new Set<Link>();
-  /** The transports that replace links. */
+  /** The carried transports that wait to replace a TCP link, by node. */
   readonly #spares = new Map<Node, Connected>();
 
   constructor(options: ConnectorOptions, home: () => Link | undefined, stopped: AbortSignal) {
@@ -101,7 +102,7 @@ export class Connector {
     return isTransport(outcome) ? outcome : undefined;
   }
 
-  /** Ends a link with a socket of its own. The next `connect` returns the carried transport. */
+  /** Ends a TCP link. The next `connect` to its node returns the carried transport. */
   replace(link: Link, carried: Connected): void {
     if (this.#stopped.aborted) return carried.transport.destroy();
     void this.#offer(carried);

@@ -10,7 +10,7 @@ export function bucketOf(room: string): number {
 }
 
 export class Interest {
-  /** For each bucket, the number of the node's threads that have reported it. A carried link has no reports. */
+  /** For each bucket of rooms, how many of the node's threads have reported members. Undefined on a carried link. */
   #threads: Uint8Array | undefined;
 
   update(added: number[], removed: number[]): void {

@@ -4,7 +4,7 @@ import type { Member } from "../wire/inbound.js";
 import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
 
-/** A node that no other lists any more is dialled for this long: 10 s. */
+/** How long the worker keeps dialling a node that the other nodes no longer list: 10 s. */
 const DIALLED_TICKS = 40;
 
 type Node = Member["node"];

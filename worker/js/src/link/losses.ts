@@ -27,7 +27,7 @@ export class Losses {
     this.#bytesMax = bytesMax;
   }
 
-  /** Takes a run of results of `frames.at`, with stamps between them. */
+  /** Records the targets of dropped operations. `run` has frames from `frames.at`, and may have stamps between them. */
   add(run: Buffer): void {
     const splitter = new Splitter();
     splitter.push(run);

@@ -1,14 +1,14 @@
 // Collects the frames for one socket, so that they share a write.
 //
-// Invariant: frames are written in order. In a long pass of the event loop they are written between its callbacks, so
+// Invariant: frames are written in order. In a long event-loop iteration they are written between its callbacks, so
 // that a finished reply does not wait for the handlers of other clients.
 
 import type { Writable } from "node:stream";
 import { clearTimeout, performance, setTimeout, soon } from "../timers.js";
 
 const BATCH_BYTES = 256 * 1024;
-/** The time between the writes of a long pass. */
-const PASS_MS = 1;
+/** The time between two writes during a long event-loop iteration. */
+const WRITE_INTERVAL_MS = 1;
 const HOLD_MS = { perNode: 1, max: 20 };
 
 /**
@@ -21,21 +21,21 @@ export function holdMs(nodes: number): number {
 
 export class Output {
   static readonly #waiting = new Set<Output>();
-  /** The start of the current pass, or its last write. */
+  /** When the current iteration began, or when it last wrote. */
   static #since: number | undefined;
   static #isCheckQueued = false;
 
-  /** Does nothing if the pass has begun already. */
+  /** Records the start of an event-loop iteration. Further calls in the same iteration do nothing. */
   static beginPass(): void {
     Output.#since ??= performance.now();
   }
 
-  /** Writes the frames that are due on all sockets, if the pass has lasted long enough. */
+  /** Writes the frames that are due on all sockets, at most once per write interval. */
   static continuePass(this: void): void {
     Output.#isCheckQueued = false;
     if (Output.#waiting.size === 0) return;
     const now = performance.now();
-    if (now - (Output.#since ??= now) < PASS_MS) return;
+    if (now - (Output.#since ??= now) < WRITE_INTERVAL_MS) return;
     for (const output of Output.#waiting) if (output.#dueAt <= now) output.flush();
     Output.#since = performance.now();
   }
@@ -55,7 +55,7 @@ export class Output {
     return this.#batchBytes + this.#socket.writableLength;
   }
 
-  /** Adds a frame for this pass, at whose end the caller must call `endPass`. */
+  /** Adds a frame for this event-loop iteration, at whose end the caller must call `endPass`. */
   push(frame: Buffer): void {
     this.#dueAt = 0;
     this.#add(frame);

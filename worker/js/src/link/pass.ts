@@ -1,21 +1,22 @@
-// Limits how long the links' frames keep the event loop from the application's pages and timers.
+// Limits the time that one event-loop iteration spends on frames from the nodes, so that the application's HTTP
+// requests and timers also run.
 //
-// Invariant: frames that wait get at least nine tenths of the time, however long the other callbacks take.
+// Invariant: while frames are queued, they get at least 90% of the time, however long the other callbacks take.
 
 import { performance } from "../timers.js";
 
-const PASS_MS = 10;
-/** A pass may last this many times as long as the other callbacks since the previous one. */
+const BUDGET_MS = 10;
+/** The budget for frames is at least this multiple of the time that other callbacks took since the previous budget. */
 const SHARE = 9;
 
 let deadline: number | undefined;
-/** The end of the previous pass, if that has left frames. */
+/** When the previous iteration stopped handling frames, if it left some in the queue. */
 let leftAt: number | undefined;
 
-/** Whether the pass has time for another turn. The first turn begins it. */
+/** Whether this iteration may handle more frames. The first call in an iteration starts its budget. */
 export function hasTime(): boolean {
   const now = performance.now();
-  deadline ??= now + Math.max(PASS_MS, SHARE * (now - (leftAt ?? now)));
+  deadline ??= now + Math.max(BUDGET_MS, SHARE * (now - (leftAt ?? now)));
   return now < deadline;
 }
 

@@ -1,12 +1,14 @@
-// The bulk operations of other senders that the nodes have announced, and the stamps that name them.
+// Tracks the removals that the nodes have announced: the bulk joins, leaves and disconnects of other senders. The
+// worker lists them in a stamp before its next operation, and a node applies that operation only after them.
 //
-// Invariant: a stamp names only what was announced before its operation was issued, so no two stamps wait for each other.
+// Invariant: a stamp lists only removals that were announced before its operation was issued, so no two stamps wait for
+// each other.
 
 import type { Removal } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { tickCount } from "./ticks.js";
 
-/** The nodes name a removal for as long: 10 min. */
+/** How long a removal is still listed for a new link. The nodes use the same time: 10 min. */
 const NAMED_TICKS = 2400;
 const SENDERS_MAX = 1024;
 
@@ -14,7 +16,7 @@ export class Removals {
   /** The last removal of each sender, oldest first. */
   readonly #latest = new Map<string, Removal & { version: number; tick: number }>();
   #version = 0;
-  /** The versions that the stamps on the links, and those in the backlog, have covered. */
+  /** The last `#version` that a stamp has covered on the links, and in the backlog. */
   #sent = 0;
   #kept = 0;
 
@@ -41,7 +43,9 @@ export class Removals {
     return stamp;
   }
 
-  /** Records a new link. Returns the stamp that stands for all earlier ones, if the backlog has dropped some. */
+  /**
+   * Records a new link. Returns a stamp of all recent removals, which replaces the stamps that the backlog has dropped.
+   */
   linked(): Buffer | undefined {
     for (const [sender, { tick }] of this.#latest) if (tickCount() - tick > NAMED_TICKS) this.#latest.delete(sender);
     this.#sent = Math.min(this.#sent, this.#kept);

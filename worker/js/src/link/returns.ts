@@ -1,7 +1,7 @@
-// Moves a link that has fallen back to a socket into the home link again, because only carried links keep causal order.
+// Replaces a link that has fallen back to TCP with a carried link again, because only carried links keep causal order.
 //
-// Invariant: a socket ends only when its carried link is open, and nothing on it could be lost. It has never had a
-// client, no request awaits a response on it, and the backlog has all that its node has not confirmed.
+// Invariant: the TCP link ends only when the carried link is open and nothing can be lost: the TCP link has never had a
+// client, no request on it awaits a response, and the backlog has every operation that its node has not confirmed.
 
 import type { Member } from "../wire/inbound.js";
 import type { Backlog } from "./backlog.js";
@@ -9,9 +9,11 @@ import type { Connector } from "./connector.js";
 import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
 
-/** The time before the first dial: 1 s. It doubles, up to about 4 min, while the carried links do not last. */
+/**
+ * The delay before the first dial: 1 s. It doubles, up to about 4 min, each time a carried link soon falls back again.
+ */
 const WAIT_TICKS = { first: 4, max: 1024 };
-/** A carried link has lasted if it did not fall back for this long: 1 min. */
+/** A carried link that has not fallen back for this long counts as stable, which resets the delay: 1 min. */
 const LASTING_TICKS = 240;
 /** Each dial that fails adds a second to the time before the next, up to 10 s. */
 const RETRY_TICKS = { step: 4, max: 40 };
@@ -29,7 +31,7 @@ export class Returns {
   readonly #connector: Connector;
   readonly #backlog: Backlog;
   readonly #attempts = new WeakMap<Link, Attempt>();
-  /** The last return to each node, and the wait before it. */
+  /** For each node, when its link last became a carried one again, and the delay before that attempt. */
   readonly #recent = new Map<Node, { tick: number; wait: number }>();
 
   constructor(connector: Connector, backlog: Backlog) {
@@ -37,7 +39,7 @@ export class Returns {
     this.#backlog = backlog;
   }
 
-  /** Takes each link with a socket of its own, except the home link, once per tick. */
+  /** Dials a carried link if an attempt is due. Called once per tick for each TCP link except the home link. */
   tick(link: Link, node: Node): void {
     const attempt = this.#attempts.get(link) ?? this.#begin(link, node);
     if (tickCount() >= attempt.due && this.#isReplaceable(link, node)) void this.#dial(link, node, attempt);

@@ -2,11 +2,11 @@
 
 import { StarlingError } from "../errors.js";
 
-/** The revision of the protocol that nodes of 0.7.0 have. */
+/** The protocol revision of a node of 0.7.0. */
 const OLDEST = 7;
 const TOO_OLD = "the node is older than Starling 0.7.0: upgrade all nodes and worker packages to 0.7.0 first";
 
-/** `revision` is NaN if the node has stated none. */
+/** The error for a node that is too old, if it is. `revision` is NaN if the node has sent none. */
 export function refusalOfRevision(revision: number): StarlingError | undefined {
   return revision >= OLDEST ? undefined : new StarlingError("link_refused", TOO_OLD);
 }

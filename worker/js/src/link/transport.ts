@@ -2,7 +2,7 @@
 
 import type { ErrorCode } from "../errors.js";
 
-/** A node that has been silent for this long is avoided: 1.5 s. */
+/** The worker stops waiting for a node that has been silent for this long: 1.5 s. */
 export const SUSPECT_TICKS = 6;
 
 export interface TransportListener {

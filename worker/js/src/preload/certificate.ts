@@ -10,7 +10,7 @@ export interface Credentials {
   tickets: Tickets;
 }
 
-/** The node resumes the sessions that the server would: those with its ticket keys, for its `sessionTimeout`. */
+/** The server's TLS ticket keys and `sessionTimeout`, with which the node resumes the same TLS sessions. */
 interface Tickets {
   secret: string;
   seconds: number | undefined;

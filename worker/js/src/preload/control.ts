@@ -10,7 +10,7 @@ import type { Listener } from "./late_listener.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
-/** Without this revision, the supervisor of 0.7.0 sends only `accepted` and `drain`. */
+/** The supervisor of 0.7.0 sends only `accepted` and `drain` unless the worker announces this revision. */
 const REVISION = 2;
 const RECEIVED_TICKS = 4;
 
@@ -81,7 +81,7 @@ export class Control {
     this.#socket.write("reads adapter.rooms\n");
   }
 
-  /** Reports where the application has a `connection` listener, now and until that is the main namespace. */
+  /** Reports which namespace has a `connection` listener, now and on each change, until the main namespace has one. */
   reportListener(find: () => Listener): void {
     let reported: Listener | undefined;
     const report = () => {
@@ -111,7 +111,7 @@ export class Control {
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
 
-  /** A lingering worker reports its load now, and whenever that changes. */
+  /** Starts or ends lingering. A lingering worker reports its numbers of clients and keys now, and on each change. */
   #linger(isOn: boolean): void {
     let reported: string | undefined;
     const report = () => {

@@ -4,7 +4,7 @@ import { exitWith } from "../errors.js";
 
 export type Decide = (decision: () => Promise<unknown>) => Promise<unknown>;
 
-/** `failed` gets the error of a decision. */
+/** Returns a function that runs decisions one after another. `failed` receives the error of each one that fails. */
 export function decisionQueue(failed: (error: unknown) => unknown): Decide {
   let last: Promise<unknown> = Promise.resolve();
   const attempt = async (decision: () => Promise<unknown>) => decision();

@@ -1,6 +1,7 @@
 // Keeps the variables of the application's environment files from being lost silently.
 //
-// A loader takes from its file only the variables that are not set, and the supervisor sets NODE_OPTIONS and PYTHONPATH.
+// A loader such as dotenv skips the variables that are set already, and the supervisor sets NODE_OPTIONS and
+// PYTHONPATH.
 
 import { readFileSync, statSync } from "node:fs";
 import { basename } from "node:path";
@@ -11,7 +12,7 @@ const FLAG = /^--env-file(?:-if-exists)?(?:=(.*))?$/s;
 /** A PYTHONPATH that has only the supervisor's folder. */
 const OWN_PATH = /^[^:]*\/lib\/starling\/python$/;
 
-/** Ends the process if Node.js has skipped the NODE_OPTIONS of its file, because those can no longer be applied. */
+/** Ends the process if Node.js has ignored NODE_OPTIONS in an `--env-file`, because it is too late to apply them. */
 export function honourEnvFiles(env: NodeJS.ProcessEnv): void {
   const hasOnlyPreload = env.NODE_OPTIONS !== undefined && env.NODE_OPTIONS.trim() === env.STARLING_RUN_PRELOAD?.trim();
   const [options, path] = [find("NODE_OPTIONS"), find("PYTHONPATH")];
@@ -45,7 +46,7 @@ function find(name: string): { file: string; value: string } | undefined {
 
 function read(file: string): string {
   try {
-    // A secret manager can put a pipe there, which Node.js has emptied.
+    // A secret manager may supply a pipe instead of a file, and Node.js has already read it to its end.
     return statSync(file).isFile() ? readFileSync(file, "utf8") : "";
   } catch {
     // The file is optional, or the process has no permission to read it.

@@ -15,7 +15,7 @@ export async function reportInspector(requests: Requests): Promise<void> {
   await requests.inspector();
 }
 
-/** Undefined if the runtime has no inspector, or its permissions deny access to that. */
+/** Returns `inspector.url`, or undefined if the runtime has no inspector or denies access to it. */
 async function readerOfAddress(): Promise<(() => string | undefined) | undefined> {
   try {
     const { url } = await import("node:inspector");

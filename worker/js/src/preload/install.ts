@@ -1,7 +1,7 @@
 // Installs the hooks of the preload.
 //
-// It takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a build
-// tool, is left alone, and so is one that the application has started. preload/site.ts has the rules.
+// The preload takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a
+// build tool, is left alone, and so is one that the application has started. preload/site.ts has the rules.
 
 import cluster from "node:cluster";
 import { createRequire } from "node:module";
@@ -80,7 +80,7 @@ function watchServers(run: Run, prototype: object, filename: string): void {
   if (isAlias) methods.listen = methods.attach;
 }
 
-/** The node forwards no pages to its workers, as with `server.upstream`, so every server keeps its port. */
+/** Used if the node forwards no pages to its workers, as with `server.upstream`. Every server then keeps its port. */
 function watchWithoutSite(run: Run, prototype: object, version: () => string): void {
   const placed = (io: Server) => {
     if (!run.takeover && isTooOld(version()))
@@ -151,7 +151,7 @@ async function takeOver(run: Run, io: Server): Promise<void> {
   await startWorker(run, io);
 }
 
-/** Whether `io` can work beside the worker's server as it is. */
+/** Whether `io` has another HTTP server or path than the worker's server, and so can stay a stock server beside it. */
 function isSideServer({ takeover, site }: Run, io: Server): boolean {
   if (!takeover || !site) return false;
   return io.httpServer !== site.server || pathOf(io) !== pathOf(takeover.io);

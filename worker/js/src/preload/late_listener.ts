@@ -1,12 +1,12 @@
-// Keeps clients waiting for the `connection` listener of an application that adds it after it has begun to listen.
+// Delays clients until the application has added its `connection` listener, if it does that after `listen`.
 //
-// The node's waiting clients enter at once, and would all stay connected without handlers.
+// The clients that wait at the node would otherwise connect at once, and stay connected without any handlers.
 
 import type { Namespace, Server } from "socket.io";
 import { namespacesOf, parentNamespacesOf } from "../hosts/socket_io.js";
 import { until } from "../wait.js";
 
-/** Where a server has such a listener: in the main namespace, only in another one, or nowhere. */
+/** Where a server has a `connection` listener: in the main namespace, only in another one, or nowhere. */
 export type Listener = "/" | "*" | "none";
 
 const WAIT_MS = 5000;

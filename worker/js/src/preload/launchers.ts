@@ -1,4 +1,4 @@
-// Keeps the preload through the package managers that start an application, which may replace NODE_OPTIONS.
+// Keeps the preload in NODE_OPTIONS when a package manager starts the application and replaces that variable.
 
 import { adjustSpawns, type SpawnOptions } from "../hosts/node.js";
 

@@ -1,6 +1,7 @@
-// Passes the socket on which a server listens to the supervisor, so that its port stays open until the node accepts there.
+// Sends a server's listening socket to the supervisor, so that the port stays open until the node accepts on it.
 //
-// Invariant: the descriptor leaves only when the supervisor reads. In an unread message, it would keep the port taken.
+// Invariant: the process sends the descriptor only once the supervisor is reading. A descriptor in an unread message
+// would keep the port in use.
 
 import cluster from "node:cluster";
 import { once } from "node:events";
@@ -35,11 +36,13 @@ export class ListenerTransfer {
       this.#end = () => (socket.end(), closed);
       await reply();
     } catch {
-      // The node then opens the port anew.
+      // The transfer is optional: without it, the node reopens the port.
     }
   }
 
-  /** Resolves when the supervisor has closed the socket, unless the node has adopted it. */
+  /**
+   * Ends the transfer. Resolves when the supervisor has closed its copy of the socket; a node that uses it keeps it.
+   */
   async end(): Promise<void> {
     const end = this.#end;
     this.#end = undefined;

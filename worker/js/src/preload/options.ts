@@ -18,7 +18,7 @@ export interface Settings extends HttpSettings {
   transports: string[] | undefined;
 }
 
-/** The options for HTTP and compression. The node warns about those that it does not meet. */
+/** The application's options for HTTP and compression. The node warns about those that it cannot honour. */
 interface HttpSettings {
   serve_client: boolean;
   header_bytes: number;

@@ -103,7 +103,7 @@ export class Ports {
     await this.#requests.release(port);
   }
 
-  /** Moves a server that listens to a private port. Its visitors wait for `publish`. */
+  /** Moves a listening server to a private port. New connections to its old port wait until `publish`. */
   async divert(binding: Binding): Promise<void> {
     await this.#passListener(binding);
     await this.#vacate(binding);

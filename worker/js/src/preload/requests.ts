@@ -56,13 +56,19 @@ export class Requests {
     exitIfRefused(reply);
   }
 
-  /** Reports the variables that the process has loaded itself. Ends it if the node lacks a setting among them. */
+  /**
+   * Reports the `STARLING_` variables that the process has loaded itself. Exits if one is a setting that the node
+   * lacks.
+   */
   async variables(): Promise<void> {
     const variables = loadedVariables(process.env);
     if (variables.length > 0) exitIfRefused(await this.#send({ variables }));
   }
 
-  /** Reports why the process would give wrong results. Ends it, unless that would interrupt a service. */
+  /**
+   * Reports why the process would give wrong results. Exits, unless the supervisor accepts it to keep a service
+   * running.
+   */
   async object(objection: string): Promise<void> {
     exitIfRefused(await this.#send({ objection }));
   }
@@ -72,12 +78,14 @@ export class Requests {
     await this.#send({ further_server: path });
   }
 
-  /** Resolves when this child of a cluster, which has no adapter, may take clients. */
+  /** For a `node:cluster` child without an adapter: resolves when the supervisor allows it to serve clients. */
   async admit(): Promise<void> {
     exitIfRefused(await this.#send({ admit: true }));
   }
 
-  /** Reports a server whose socket.io is bundled. Resolves to whether that makes the command a stock server. */
+  /**
+   * Reports a server whose socket.io is bundled. Resolves to true if the application must then run as a stock server.
+   */
   async bundled({ requested }: Binding): Promise<boolean> {
     const place = { pid: process.pid, ports: [requested.port], socket_io: "bundled", obstacle: BUNDLED };
     return (await this.#send({ place }))?.startsWith("stock ") ?? false;

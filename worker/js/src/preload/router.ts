@@ -40,7 +40,7 @@ export class Router {
       token: this.token,
       requested,
       isActive: () => this.#servers.has(server),
-      reroute: (args) => this.#fromStranger(requested, args),
+      reroute: (args) => this.#fromOutsideNode(requested, args),
     });
   }
 
@@ -55,8 +55,8 @@ export class Router {
     return Boolean(options && this.#nodeUrl && relayForCaller(this.#nodeUrl, prefixOf(options), args));
   }
 
-  /** Takes a request for the engine that has not come through the node. */
-  #fromStranger({ port }: Address, args: unknown[]): boolean {
+  /** Passes an Engine.IO request that has bypassed the node on to the node. Returns whether it did. */
+  #fromOutsideNode({ port }: Address, args: unknown[]): boolean {
     const { socket, url = "" } = args[0] as IncomingMessage;
     if (socket.localPort === port) return this.#fromEarlyConnection(args);
     const path = (this.#worker()?.io.engine.opts as { path?: string } | undefined)?.path;

@@ -38,8 +38,8 @@ export interface Run {
   /** Present if other processes have clients that this one's first operations concern. */
   early?: EarlyOperations;
   /**
-   * The one server that is a worker. `dismiss` ends its control connection. Without `reportsLink`, the preload of 0.7.0
-   * would not keep the operations of a bundled copy waiting for its link.
+   * The one server that is a worker. `dismiss` ends its control connection. `reportsLink` is for the preload of 0.7.0,
+   * which otherwise would not delay the operations of a bundled copy of this package until that copy has linked.
    */
   takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink: true; dismiss?(): void };
 }

@@ -4,7 +4,9 @@ import type { AdapterSetting } from "../adapter/mode.js";
 
 const SETTINGS = process.env.STARLING_RUN_SETTINGS?.split(",") ?? [];
 
-/** Whether a flag or a cluster needs a worker, so that the supervisor refuses a stock server. */
+/**
+ * Whether a flag or a cluster requires the application to be a worker, so that the supervisor refuses a stock server.
+ */
 export const NEEDS_WORKER = SETTINGS.includes("needs_worker");
 /** Whether the supervisor refuses several processes without an adapter. */
 export const ONE_PROCESS = SETTINGS.includes("one_process");

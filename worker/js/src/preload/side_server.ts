@@ -1,4 +1,4 @@
-// Checks a Socket.IO server that listens beside the one which the node serves.
+// Checks a second Socket.IO server in the application, which stays a stock server beside the worker's server.
 
 import type { Server } from "socket.io";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
@@ -13,13 +13,16 @@ const STOCK = "the node serves one Socket.IO server of this command, so a second
 const CUT_OFF =
   `${STOCK}, whose adapter would miss the broadcasts of the first. Use --adapter keep, or give each process a ` +
   "starling command of its own";
-/** How long the application has to set an adapter, and how long if it may be waiting for its database. */
-const PATIENCE_MS = 3000;
-const ADAPTER_PATIENCE_MS = 30_000;
+/**
+ * How long to wait for the application to set an adapter. The longer time applies if it has loaded an adapter's
+ * package.
+ */
+const WAIT_MS = 3000;
+const LONG_WAIT_MS = 30_000;
 
 let checks: Promise<unknown> = Promise.resolve();
 
-/** Resolves when the servers that are known so far have passed. */
+/** Resolves when the checks of all such servers that are known so far have finished. */
 export const sideServerChecks = () => checks;
 
 /** Throws if a server on a port of its own would miss the broadcasts of the worker. */
@@ -28,7 +31,10 @@ export function requireBroadcasts(io: Server): void {
   if (isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
 }
 
-/** Reports a server, and objects if its rooms would be split. `main` is the worker's server, if this process has that. */
+/**
+ * Reports a second server to the supervisor, with an objection if its rooms would be split between processes. `main` is
+ * the worker's server, if that is in this process.
+ */
 export function checkSideServer(io: Server, main: Server | undefined, requests: Requests): void {
   const path = normalize(pathOf(io) ?? "socket.io");
   if (HAS_PEERS) void requests.furtherServer(path);
@@ -37,8 +43,8 @@ export function checkSideServer(io: Server, main: Server | undefined, requests: 
   if (!HAS_PEERS || ADAPTER === "keep") return;
   const hasAdapter = ({ sockets }: Server) => !isBuiltIn(sockets.adapter);
   const check = async () => {
-    if (hasAdapterPackage()) await until(() => hasAdapter(io) || hasAdapter(main ?? io), ADAPTER_PATIENCE_MS);
-    await until(() => hasAdapter(io), PATIENCE_MS);
+    if (hasAdapterPackage()) await until(() => hasAdapter(io) || hasAdapter(main ?? io), LONG_WAIT_MS);
+    await until(() => hasAdapter(io), WAIT_MS);
     if (!isConfined(io.sockets.adapter)) return;
     await requests.object(
       `the rooms of the second Socket.IO server, at ${path}, would be split between processes: make it a namespace, ` +

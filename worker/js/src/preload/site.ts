@@ -1,7 +1,8 @@
-// Decides for which server of this process the node listens.
+// Decides for which HTTP server of this process the node listens.
 //
-// That is the first server of Socket.IO that listens and can be a worker's. After a restart, the server on the port
-// that the node still holds gets pages until then. Every other server listens as it would without Starling.
+// That is the first listening server whose Socket.IO server can be a worker. After a restart, until there is one, the
+// node forwards pages to the server that requests the port which the node still holds. Every other server listens as it
+// would without Starling.
 //
 // Invariant: the preload makes a Socket.IO server a worker only after the node has its address.
 
@@ -168,7 +169,7 @@ export class Site {
     if (this.#main || this.#ports.bindings.length > 0 || cluster.isWorker) void this.#decide(() => this.#fallBack());
   }
 
-  /** Ends a process that has a worker. */
+  /** Logs and records an unexpected error. Exits instead if the process already has a worker. */
   #noteFailure(error: unknown): void {
     if (this.#worker()) exitWith(error);
     if (!this.#failure) console.error("Starling cannot make this process a worker:", error);
@@ -250,7 +251,7 @@ export class Site {
     if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
   }
 
-  /** As `#consider`, for a server whose own port is open, so that it may have visitors already. */
+  /** As `#consider`, for a server that already listens on its own port, and so may have connections. */
   async #considerLate(server: NetServer, io: Server): Promise<void> {
     // The engine of a socket.io before version 3 has no `opts`.
     const release = holdClients(server, prefixOf(io.engine.opts ?? {}));

@@ -1,6 +1,7 @@
-// The part of a process in its own stop under `starling start`. The supervisor chooses the steps, and sends the signal.
+// What a process does when `starling start` stops it. The supervisor chooses the steps, and sends the signal.
 //
-// A plain process settles and gets its signal while it has its sockets, as on a stock server. Any other is drained first.
+// A plain process (see `Run.isPlain`) finishes its running handlers, and gets the signal while its sockets are still
+// connected, as on a stock server. Any other process is drained first.
 
 import cluster from "node:cluster";
 import { subscribe } from "node:diagnostics_channel";

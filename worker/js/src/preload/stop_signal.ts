@@ -1,6 +1,6 @@
 // Notices the signals that stop a process.
 //
-// Invariant: it adds no listener, which would keep the signal from ending the process.
+// Invariant: it adds no signal listener, because that would keep the signal from ending the process.
 
 /** Calls `notify` before the application's listeners for SIGTERM and SIGINT, if those are added after this call. */
 export function beforeStopSignal(notify: () => void): void {

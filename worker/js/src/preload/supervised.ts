@@ -23,7 +23,7 @@ import { describeServer } from "./version.js";
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
 
-/** Outside `starling start` this is `build`. */
+/** Creates a worker that follows the supervisor. Outside `starling start`, it only calls `build`. */
 export function supervised(
   io: Server,
   given: StarlingOptions,
@@ -98,7 +98,9 @@ function checkSessions({ mode, name }: AdapterUse, { recover, resume }: Starling
   }
 }
 
-/** Objects to an adapter that would be kept by default, although it cannot reach the application's other processes. */
+/**
+ * Reports an objection if `--adapter auto` would keep an adapter that cannot reach the application's other processes.
+ */
 async function checkReach({ mode, name }: AdapterUse, io: Server, requests: Requests): Promise<void> {
   if (!HAS_PEERS || ADAPTER !== "auto" || mode !== "keep" || !isConfined(io.sockets.adapter)) return;
   await requests.object(

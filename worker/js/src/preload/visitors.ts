@@ -20,7 +20,7 @@ export interface VisitorRules {
   readonly requested: Address;
   /** Whether the node still listens for this server. Its open connections can outlast that. */
   isActive(): boolean;
-  /** Gets each request that is not from a node. Returns whether it has taken it away from this server. */
+  /** Receives each request that is not from a node. Returns true if it handles the request in place of this server. */
   reroute(args: unknown[]): boolean;
 }
 

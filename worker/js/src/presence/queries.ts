@@ -101,7 +101,7 @@ export class Queries {
     return limit === undefined ? { sockets: 0, users: 0, complete: false } : { users: [], complete: false };
   }
 
-  /** The calls of one pass of the event loop start together, so that they share their SYNC. */
+  /** The calls of one event-loop iteration start together, so that they share their SYNC. */
   #schedule(): void {
     if (this.#isScheduled || this.#waiting.size === 0) return;
     this.#isScheduled = true;

@@ -40,7 +40,7 @@ export class Departures {
     return Boolean(this.#links.get(link)?.awaited.size);
   }
 
-  /** `deferPark` returns the function that parks a socket in its present state. */
+  /** Records a released connection. `deferPark` returns a function that sends PARK with a socket's present state. */
   add(connection: Connection, deferPark: (socket: Socket) => () => void): void {
     const { link, conn } = connection;
     const ofLink = this.#links.get(link) ?? { all: new Map<number, Departure>(), awaited: new Set<number>() };
@@ -50,7 +50,7 @@ export class Departures {
     ofLink.awaited.add(conn);
   }
 
-  /** Handles a `CLOSED` that has crossed the release. `MOVED` follows. */
+  /** Handles a `CLOSED` that the node sent before it read the release: parks the sessions. `MOVED` follows. */
   closed(link: Link, conn: number): void {
     for (const park of this.#links.get(link)?.all.get(conn)?.parks.splice(0) ?? []) park();
   }

@@ -29,7 +29,7 @@ export class HeldSessions {
   readonly #byId = new Map<string, Socket>();
   #bytes = 0;
 
-  /** `saveState` calls `noteSaved` if a socket's state has changed. */
+  /** `saveState` must call `noteSaved` if a socket's state has changed. */
   constructor(cluster: Cluster, saveState: (socket: Socket) => void) {
     this.#cluster = cluster;
     this.#reports = new Reports(cluster, saveState);
@@ -99,7 +99,7 @@ export class HeldSessions {
     if (held) this.#park(socket, held, state);
   }
 
-  /** Returns a function that parks the socket as it is now, and still works after `forget`. */
+  /** Returns a function that stores the socket's present state for recovery (PARK). It still works after `forget`. */
   deferPark(socket: Socket, encode: () => string): () => void {
     const held = this.#sessions.get(socket);
     if (!held) return () => {};

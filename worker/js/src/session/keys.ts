@@ -1,8 +1,9 @@
 // The keys of `workers.route_by` that this worker holds.
 //
 // Invariant: a key is held from its first claim until every connection that has claimed it has ended and the
-// application has finished its work for them. Only then may a node admit the key's clients to another worker.
-// A lingering worker holds it a little longer, unless a node requests it, so that a lone client can return.
+// application has finished its work for them. Only then may a node admit the key's clients to another worker. A
+// lingering worker holds it a little longer, unless a node requests it, so that the key's only client can reconnect to
+// it.
 
 import type { Connection } from "../engine/connection.js";
 import { AFTER_END, type Ages, HANDLER_MS } from "../engine/work.js";
@@ -37,7 +38,7 @@ export class Keys {
   readonly #claims = new Map<Link, Map<number, Claim[]>>();
   /** `disconnect` handlers still read their numbers. */
   readonly #ended = new WeakMap<Connection, Claim[]>();
-  /** The holds without a claim, each with the time at which it ends, earliest first. */
+  /** The keys that are held without a connection, each with its expiry time, earliest first. */
   readonly #unclaimed = new Map<Hold, number>();
   #stopKeeping: (() => void) | undefined;
   #highest = 0;
@@ -50,7 +51,7 @@ export class Keys {
     return this.#holds.size;
   }
 
-  /** Sets whether a key stays held after its last connection. */
+  /** Sets whether a key stays held for a while after its last connection has ended. */
   keep(isOn: boolean): void {
     this.#stopKeeping?.();
     this.#stopKeeping = isOn ? onTick(() => this.#expire(performance.now())) : undefined;

@@ -1,7 +1,7 @@
 // Finds the properties that an application has put on a socket, and that the socket lacks after a move.
 //
 // Only `socket.data` moves. The next worker's middleware and `connection` handlers normally set the rest again. A value
-// that they have set may differ there, like a timer. One that other code has set or changed must be the same.
+// that they set, such as a timer, may differ on that worker. A value that other code has set or changed must be equal.
 
 import { hash } from "node:crypto";
 import { inspect, type InspectOptions } from "node:util";
@@ -20,15 +20,15 @@ const SHALLOW: InspectOptions = { depth: 1, customInspect: false, showProxy: tru
 export type SavedProperties = Pick<State, "properties" | "changed">;
 
 interface Entry {
-  /** The digests after the `connection` event. */
+  /** A digest of each property's value, as it was right after the `connection` event. */
   readonly first: ReadonlyMap<string, string>;
-  /** The values in the last saved state. */
+  /** The properties' values when the state was last saved. */
   saved: ReadonlyMap<string, unknown>;
 }
 
 export class Properties {
   readonly #report: Report;
-  /** The members of socket.io itself. */
+  /** The names of the properties that socket.io itself puts on a socket. */
   readonly #members = new Set(LATE_MEMBERS);
   readonly #entries = new WeakMap<Socket, Entry>();
   readonly #reported = new Set<string>();
@@ -44,14 +44,17 @@ export class Properties {
     this.#hasMembers = true;
   }
 
-  /** Called after the `connection` event. What the previous worker has seen change still counts as changed. */
+  /**
+   * Records the properties after the `connection` event. One that changed on the previous worker still counts as
+   * changed.
+   */
   connected(socket: Socket, { changed = {} }: SavedProperties = {}): void {
     const saved = this.#added(socket);
     const first = [...saved].flatMap(([name, value]) => (Object.hasOwn(changed, name) ? [] : [[name, digestOf(value)] as const]));
     if (saved.size > 0) this.#entries.set(socket, { first: new Map(first), saved });
   }
 
-  /** What the socket's state records of its properties. */
+  /** Returns the properties' names, and the digests of the changed ones, for the socket's saved state. */
   describe(socket: Socket): SavedProperties {
     const [saved, first = new Map<string, string>()] = [this.#added(socket), this.#entries.get(socket)?.first];
     if (saved.size === 0) return {};
@@ -61,13 +64,16 @@ export class Properties {
     return { properties: [...saved.keys()], changed: changed.length > 0 ? Object.fromEntries(changed) : undefined };
   }
 
-  /** Whether a property has been assigned since the last `describe`. A change inside a value would be slow to find. */
+  /**
+   * Whether a property has been assigned since the last `describe`. It ignores changes inside values, which cost more
+   * to find.
+   */
   hasAssignment(socket: Socket): boolean {
     const saved = this.#entries.get(socket)?.saved;
     return [...this.#added(socket)].some(([name, value]) => !saved?.has(name) || !Object.is(saved.get(name), value));
   }
 
-  /** Whether a resumed socket has what it had on the previous worker. Each lost name is reported once. */
+  /** Whether a resumed socket has the properties that it had on the previous worker. Warns once for each lost name. */
   areRestored(socket: Socket, { properties = [], changed = {} }: SavedProperties): boolean {
     const added = this.#added(socket);
     const differs = (name: string) => Object.hasOwn(changed, name) && changed[name] !== digestOf(added.get(name));

@@ -1,5 +1,5 @@
-// Limits what the reports of one session cost. Each one follows a withdrawal at every node, and adds copies of the
-// session's events to the journal of its backup.
+// Limits how often a worker reports one session to its backup node (see reports.ts). Each report costs a withdrawal at
+// every node, and copies of the session's events in the backup's journal.
 
 const REPORTS_PER_SECOND = 50;
 /** Also the most bytes of events that are copied with one report, and the largest state that is compared for one. */
@@ -28,7 +28,7 @@ export class ReportRate {
   }
 }
 
-/** What has overflowed is forgotten, so that a burst does not count against the events long after it. */
+/** Drains a bucket. It discards the overflow, so that a burst does not count against much later events. */
 function leak(level: number, limit: number, seconds: number): number {
   return Math.max(0, Math.min(level, limit) - seconds * limit);
 }

@@ -1,9 +1,10 @@
-// Reports each session to a second node, its backup, so that it survives the loss of this worker with its node.
+// Reports each recoverable session to a second node, its backup, so that the session survives the loss of this worker
+// together with its node. When the session changes, the worker withdraws the report until it has sent a new one.
 //
 // Invariants:
 // - After a join, a leave or an emit, every link carries the withdrawal before any later frame.
 // - A report has the socket's `data` as it was after the last emit that the report covers.
-// - A session above the limits of `ReportRate` is busy. It has no report, and so costs no frames.
+// - A session above the limits of `ReportRate` counts as busy. It has no report, and so costs no frames.
 
 import type { Socket } from "socket.io";
 import type { Cluster } from "../link/cluster.js";
@@ -14,7 +15,7 @@ import { frames, type SessionReport } from "../wire/outbound.js";
 import { type Packet, sizeOf } from "../wire/packet.js";
 import { BYTES_PER_SECOND, ReportRate } from "./report_rate.js";
 
-/** A session is reported at this tick after its start, its last join or leave, or its last emit above the limits. */
+/** A session is reported this many ticks after its start, its last join or leave, or its last emit above the limits. */
 const QUIET_TICKS = 3;
 
 export interface Session extends SessionReport {
@@ -32,7 +33,7 @@ interface Status {
   /** That of the last report or withdrawal, or 0. */
   serial: number;
   isReported: boolean;
-  /** Whether the nodes know that the limits are why it has no report. */
+  /** Whether the worker has notified the nodes that the session has no report because it exceeds the rate limits. */
   isBusy: boolean;
   readonly rate: ReportRate;
   dueTick: number;
@@ -58,7 +59,7 @@ export class Reports {
   #ticks = 0;
   #serial = 0;
 
-  /** `saveState` calls `save` if a socket's state has changed. */
+  /** `saveState` must call `save` if a socket's state has changed. */
   constructor(cluster: Cluster, saveState: (socket: Socket) => void) {
     this.#cluster = cluster;
     this.#saveState = saveState;
@@ -81,7 +82,7 @@ export class Reports {
     if (status.isReported && status.backup) this.#report(status, status.backup);
   }
 
-  /** Must directly follow a join or a leave. */
+  /** Withdraws the session's report. Call it directly after a join or a leave. */
   noteChange(session: Session): void {
     const status = this.#statuses.get(session);
     if (!status) return;
@@ -89,7 +90,10 @@ export class Reports {
     if (status.isReported) this.#withdraw(status, false);
   }
 
-  /** Must directly follow an emit. The next report waits for the calling code, which may still change `data`. */
+  /**
+   * Withdraws the session's report. Call it directly after an emit. The next report follows in a microtask, because the
+   * calling code may still change `data`.
+   */
   noteEmit(session: Session, bytes: number): void {
     const status = this.#statuses.get(session);
     if (!status) return;
@@ -116,7 +120,7 @@ export class Reports {
     this.#stopTicks = undefined;
   }
 
-  /** With `lazy`, only the backup gets the withdrawal at once. */
+  /** Notifies the nodes that the report is outdated. With `lazy`, the frame may be delayed for all but the backup. */
   #withdraw(status: Status, lazy: boolean): void {
     status.isReported = false;
     status.serial = ++this.#serial;
@@ -218,7 +222,10 @@ export class Reports {
   }
 }
 
-/** Copies the newest events after a position. A client that lacks earlier ones gets a new session. */
+/**
+ * Sends the backup the newest events after a position, up to a size limit. A client that has missed older ones gets a
+ * new session.
+ */
 function copyEmits({ id, emits }: Session, backup: Link, after: number): void {
   let first = emits.length;
   for (let bytes = 0; first > 0; first--) {

@@ -57,7 +57,7 @@ export class Saver {
     this.#held.noteSaved(socket, state);
   }
 
-  /** Saves the changes that the next round would find. */
+  /** Saves every changed socket now, instead of at the next periodic check. */
   saveAll(): void {
     for (const saved of this.#saved.values()) this.#saveIfChanged(saved);
   }
@@ -82,7 +82,7 @@ export class Saver {
     });
   }
 
-  /** Saves a change at once, and again after the running handlers, which may count the event after an `await`. */
+  /** Saves a changed socket at once, and again after its running handlers, which may update `data` after an `await`. */
   saveAfterEmit(socket: Socket): void {
     const saved = this.#saved.get(socket);
     if (!saved) return;

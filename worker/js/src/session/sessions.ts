@@ -63,7 +63,7 @@ export interface SessionOptions {
 interface Entering {
   claim: number | undefined;
   resumed: boolean;
-  /** What a resumed socket had on the previous worker. */
+  /** The properties that a resumed socket had on the previous worker. */
   properties?: SavedProperties | undefined;
   /** The identity in the saved state. */
   identity?: Identity | undefined;
@@ -162,8 +162,8 @@ export class Sessions {
   }
 
   /**
-   * Whether a JOIN could reach a node that does not have the socket, which would fail its next recovery. A node keeps a
-   * socket that it closes until PARK, but only if it has received its ADMIT.
+   * Whether a JOIN could reach a node that no longer has the socket, which would make the socket's next recovery fail.
+   * A node that closes a socket keeps it until PARK, but only if it had received the socket's ADMIT.
    */
   mayEndAnyTime(socket: Socket): boolean {
     return this.#unconfirmed.has(socket) && this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);
@@ -228,7 +228,7 @@ export class Sessions {
     drop(socket);
   }
 
-  /** Leaves the session to its user, and the node sends ENTER. */
+  /** Refuses to recover another user's session, which stays stored. The node then sends ENTER for a new session. */
   #decline(socket: Socket): void {
     const [connection, { name }] = [connectionOf(socket), socket.nsp];
     const entry = connection.entry(name);
@@ -306,7 +306,10 @@ export class Sessions {
     }
   }
 
-  /** Lets the node pass on the client's input, unless its handlers would miss a property. */
+  /**
+   * Completes a move, so that the node forwards the client's packets again. If the socket has lost a property, it
+   * closes the connection instead.
+   */
   #endMove(socket: Socket, properties: SavedProperties = {}): void {
     const connection = connectionOf(socket);
     if (socket.connected && this.#properties?.areRestored(socket, properties) === false) return this.evict(socket);

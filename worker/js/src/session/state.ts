@@ -23,7 +23,7 @@ export interface State {
   numbers?: number[] | undefined;
   /** The names of the properties that the application has put on the socket. */
   properties?: string[] | undefined;
-  /** The digests of those that it has set or changed after the `connection` event. */
+  /** The digests of the properties that the application has set or changed after the `connection` event. */
   changed?: Record<string, string> | undefined;
   /** Present if `identify` was called. */
   identity?: Identity | undefined;

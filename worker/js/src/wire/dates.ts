@@ -1,4 +1,4 @@
-// Carries the dates of MessagePack clients in the default parser's encoding.
+// Encodes the dates of MessagePack clients in the default parser's JSON, so that they stay dates.
 //
 // A date is its ISO text with the final Z written as an escape, which `JSON.stringify` never does. Any other reader of
 // JSON gets the usual string. The case of the escape selects one of the two extensions that MessagePack has for dates.
@@ -10,7 +10,7 @@ import { Decoder, Encoder, type Packet } from "socket.io-parser";
 /** `notepack` is the extension of socket.io-msgpack-parser 3, and `timestamp` that of the specification. */
 const ENDINGS = { notepack: '\\u005a"', timestamp: '\\u005A"' };
 const DATE = /("[-+]?\d{4,6}-\d\d-\d\dT[\d:.]{12,18})\\u005[aA]"/g;
-/** Follows a date's text while it passes through JSON. */
+/** A temporary suffix that marks a date's text during `JSON.stringify`. */
 const MARK = randomUUID();
 
 export type DateExtension = keyof typeof ENDINGS;

@@ -17,19 +17,19 @@ export interface NodeSettings {
   recovery_window_ms?: number;
   /** The interval of the node's PING on this link. */
   ping_ms: number;
-  /** Whether the node takes SEEN. */
+  /** Whether the node supports SEEN. */
   seen?: boolean;
-  /** Whether the node tells the room 7 from the room "7". */
+  /** Whether the node distinguishes the room 7 from the room "7". */
   types?: boolean;
-  /** Whether the node takes RETAIN, and the age of a joining handler. */
+  /** Whether the node supports RETAIN and AWAIT_REPLAY_SINCE. */
   values?: boolean;
-  /** Whether the node keeps operations behind the removals that have caused them. */
+  /** Whether the node delays an operation until it has applied the removals in its stamp. */
   removals?: boolean;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
 }
 
-/** A bulk operation of another sender. */
+/** Identifies a bulk join, leave or disconnect of another sender. Any of them can remove a socket from a broadcast. */
 export interface Removal {
   sender: string;
   position: number;
@@ -80,7 +80,7 @@ export interface Handshake {
   other_path?: boolean;
   /** The session may move to another node, so the node requests the findings of the guards. */
   compare?: boolean;
-  /** Another node has accepted the client, and serves it after a refusal. */
+  /** Another node has already accepted the client, and keeps serving it if this worker refuses. */
   repeated?: boolean;
   /** The connection comes from another worker. */
   resumed?: boolean;

@@ -1,15 +1,15 @@
 // The names of rooms on the nodes. Any value can be a room of socket.io, but a node knows only strings.
 //
-// A value with a text of its own has that name, so 7 and "7" differ only in their types. `undefined`, `null` and objects
-// without such a text get names that no string of a client has. Only `null` has the same name in every process, because
-// only that value survives the way through an adapter.
+// A value with a meaningful string form is named by it, so 7 and "7" differ only in their types. `undefined`, `null`
+// and other objects get names that no client's string can equal. Only `null` has the same name in every process,
+// because only that value survives an adapter's serialization.
 
 import { randomUUID } from "node:crypto";
 
 const UNDEFINED = `\0undefined ${randomUUID()}`;
 const OBJECT = `\0object ${randomUUID()} `;
 const NULL = "\0null";
-/** A string that resembles `NULL`, or an entry that states types, gets one more NUL. */
+/** Matches the strings that look like `NULL` or like a type marker. `nameOf` escapes them with one more NUL. */
 const RESERVED = /^\0+(null$|types? )/;
 const DEFAULT_TEXT = /^\[object .*\]$/;
 

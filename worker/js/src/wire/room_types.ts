@@ -1,4 +1,4 @@
-// Tells the nodes whether a room such as 7 is the number or the text, which have one name there.
+// Encodes whether a room such as 7 is a number or text. socket.io distinguishes them, but a node gives both one name.
 //
 // A name without a type, as from the HTTP API or a worker of 0.7.0, stands for both.
 
@@ -10,24 +10,24 @@ type RoomType = "number" | "text";
 const TYPED = "\0type ";
 const MAY_BE_NUMBER = /^[-\dIN]/;
 
-/** Undefined unless a value of the other type has the same name. */
+/** The room's type if its name is ambiguous, as for 7 and "7". Otherwise undefined. */
 export function typeOf(room: unknown): RoomType | undefined {
   if (typeof room === "number") return "number";
   return typeof room === "string" && MAY_BE_NUMBER.test(room) && String(Number(room)) === room ? "text" : undefined;
 }
 
-/** The text for a number, and the number for its text. */
+/** Converts 7 to "7", and "7" to 7. */
 export function twinOf(room: unknown): string {
   return (typeof room === "number" ? String(room) : Number(room)) as string;
 }
 
-/** The name of a room in the frames for one socket. */
+/** The room's name with its type, for frames that concern one socket, such as JOIN. */
 export function typedNameOf(room: unknown): string {
   const type = typeOf(room);
   return type ? `${TYPED}${type[0]} ${String(room)}` : nameOf(room);
 }
 
-/** Reverses `typedNameOf`. `isUntyped` means that the room is a text whose number is meant too. */
+/** Reverses `typedNameOf`. `isUntyped` means that the name stands for both the text and the number. */
 export function parseTypedName(name: string): { room: string; isUntyped: boolean } {
   if (!name.startsWith(TYPED)) return { room: roomsNamed([name])[0]!, isUntyped: typeOf(name) !== undefined };
   const [letter, text = ""] = name.slice(TYPED.length).split(" ");
@@ -39,7 +39,7 @@ export function roomsMeantBy(names: readonly string[]): string[] {
   return names.map(parseTypedName).flatMap(({ room, isUntyped }) => (isUntyped ? [room, twinOf(room)] : [room]));
 }
 
-/** `changed` are the rooms of a bulk join or leave. */
+/** Builds the target of an operation. `changed` are the rooms that a bulk operation joins or leaves. */
 export function targetOf(
   namespace: string,
   { rooms, except }: { rooms: Iterable<unknown>; except?: Iterable<unknown> | undefined },
@@ -50,7 +50,7 @@ export function targetOf(
   return { namespace, rooms: namesOf(rooms), except: namesOf(except), types };
 }
 
-/** A letter or a dash for each room, up to the last one that has a type. */
+/** For each room `n` (number), `t` (text) or `-` (no type), without trailing dashes. */
 function lettersOf(rooms: Iterable<unknown> | undefined): string {
   let [letters, index] = ["", 0];
   for (const room of rooms ?? []) {

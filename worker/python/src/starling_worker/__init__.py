@@ -108,7 +108,7 @@ def use_starling(
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
 
     Registering a connect handler later, for a namespace that already admits clients, raises `StarlingError`.
-    Under `starling start` its node applies, and `url`, `key` and `tls` are ignored.
+    Under `starling start` it links to that instance's node, and `url`, `key` and `tls` are ignored.
 
     Args:
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).

@@ -293,7 +293,7 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
 
 
 async def _renew_reports(worker: Worker) -> bool:
-    """Adds the reports to the write that has their events. Returns whether later emits need another write."""
+    """Adds the session reports to the write that has their events. Returns whether later emits need another write."""
     with worker.lock:
         renewals = worker.sockets.reports.renewals()
     if not renewals:
@@ -306,7 +306,7 @@ async def _renew_reports(worker: Worker) -> bool:
 
 
 async def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:
-    for size in pacer.passes(link.inbox):
+    for size in pacer.batches(link.inbox):
         asyncio.get_running_loop().call_soon(worker.handler_time.begin)
         _advance(worker, worker.work_off(link, size))
         await asyncio.sleep(0)

@@ -40,13 +40,13 @@ class Target(NamedTuple):
     obstacle: str | None = None
     """Why it cannot be a worker."""
     further: str | None = None
-    """With further servers behind the same HTTP server: `local` if one of them needs a worker, or else `shared`."""
+    """Set if the HTTP server has more Socket.IO servers: `local` if one of them needs a worker, or else `shared`."""
     others: tuple[Any, ...] = ()
-    """Those servers, also if `use_starling` has chosen this one."""
+    """Those other Socket.IO servers, even if `use_starling` has chosen this one."""
 
 
 def find(http_server: str, application: object) -> Target | None:
-    """The Socket.IO server to which a web application leads. Among several, every process finds the same one."""
+    """The Socket.IO server to which a web application routes. Among several, every process chooses the same one."""
     targets = [Target(server, route) for server in [*records.servers] if (route := route_to(server, application))]
     targets = [each for each in targets if not any(_hides(other, each) for other in targets)]
     chosen = [each for each in targets if _startup.worker_of(each.server)] or targets
@@ -62,7 +62,7 @@ def find(http_server: str, application: object) -> Target | None:
 
 
 def check_side_servers(servers: Iterable[Any]) -> None:
-    """Reports the mounted ones among these stock servers, and objects if their rooms would be split."""
+    """Reports each mounted server to the supervisor, with an objection if processes would not share its rooms."""
     for server in servers if control.has_peers() else ():
         if not Mounts(server).exist:
             continue
@@ -79,7 +79,7 @@ def _needs_worker(server: Any) -> bool:
     """Whether a server has no message queue, and `--local-server` does not name it."""
     if isinstance(server.manager, (PubSubManager, AsyncPubSubManager)):
         return False
-    # Finding the path searches the heap.
+    # Check the variable first, because finding the path searches the heap.
     return not (os.environ.get("STARLING_RUN_LOCAL_SERVERS") and control.is_declared_local(_path_of(server)))
 
 
@@ -88,7 +88,7 @@ def _path_of(server: Any) -> str:
 
 
 def _rank(target: Target) -> tuple[bool, bool, str]:
-    """A mount of aiohttp or Tornado has no path."""
+    """Sorts servers that need a worker first, then the default path. Mounts of aiohttp and Tornado have no path."""
     path = str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
     return not _needs_worker(target.server), path != first_client.DEFAULT_PATH, path
 
@@ -169,7 +169,7 @@ def _obstacle(http_server: str, server: Any) -> str | None:
 
 
 def _obstacle_in_version(server: Any) -> str | None:
-    """These versions are stock servers until the operator requests something that needs a worker."""
+    """Why a python-socketio before 5.12 stays a stock server. None if a flag or a cluster needs a worker."""
     if has_reasons(server) or control.needs_worker():
         return None
     flag = "--workers 2" if adapter.name_of(server.manager) else "--adapter replace"

@@ -1,6 +1,6 @@
 """The connection to the supervisor, which names its port and a token in `STARLING_RUN`.
 
-The supervisor's `control.md` specifies its lines.
+`node/src/app/supervisor/control.md` specifies the protocol.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from ._wire.fields import Json
 from ._worker import Worker
 
 _REPORT_SECONDS = 1
-# Without this revision, the supervisor of 0.7.0 sends only `accepted` and `drain`.
+# The supervisor of 0.7.0 sends only `accepted` and `drain` unless the worker announces this revision.
 _REVISION = 2
 _SERVERS = ("aiohttp", "asyncio", "gunicorn", "starling_worker", "uvicorn", "uvicorn_worker", "uvloop", "werkzeug")
 _SETTLE_SECONDS = 5
@@ -68,7 +68,10 @@ def attach(worker: Worker) -> None:
 
 
 def _has_own_signal_handler() -> bool:
-    """The handlers of the HTTP servers close the clients before they run the application's code for its shutdown."""
+    """Whether the application itself handles SIGTERM.
+
+    An HTTP server's handler does not count: it closes the clients before it runs the application's shutdown code.
+    """
     handler = signal.getsignal(signal.SIGTERM)
     return callable(handler) and str(getattr(handler, "__module__", "")).partition(".")[0] not in _SERVERS
 
@@ -115,7 +118,7 @@ class _Supervisor:
             self._received, self._report_at = total, time.monotonic() + _REPORT_SECONDS
 
     def report_load(self, load: tuple[int, int] | None) -> None:
-        """`load` is None unless the worker lingers."""
+        """Reports the numbers of clients and keys if they have changed. `load` is None unless the worker lingers."""
         if load and load != self._load:
             self._send(f"lingering {load[0]} {load[1]}")
         self._load = load
@@ -132,7 +135,7 @@ class _Supervisor:
         self._ended.wait(control.REPLY_SECONDS)
 
     def serve(self, worker: Worker) -> None:
-        """The connection stays open until the process ends."""
+        """Executes the supervisor's commands. The connection stays open until the process ends."""
         with forks.private(self._stream), contextlib.suppress(OSError):
             while line := self._lines.readline(control.MAX_LINE).decode(errors="replace"):
                 control.exit_if_refused(line.strip())

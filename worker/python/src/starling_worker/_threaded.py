@@ -346,7 +346,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
 
 
 def _read(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None:
-    """Native threads share the processor by themselves, but greenlets run in the order in which they were started."""
+    """Reads a link. Only greenlets need a `Pacer`: they run in start order, whereas native threads are preempted."""
     pacer = None if worker.application.server.async_mode == "threading" else Pacer(worker.handler_time)
     while link.failure is None and (data := stream.recv(1 << 16)):
         _advance(worker, worker.receive(link, data, pacer.limit if pacer else math.inf))
@@ -355,7 +355,7 @@ def _read(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None
 
 
 def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:
-    for size in pacer.passes(link.inbox):
+    for size in pacer.batches(link.inbox):
         worker.application.server.start_background_task(worker.handler_time.begin)
         _advance(worker, worker.work_off(link, size))
         time.sleep(0)

@@ -1,11 +1,11 @@
-"""The main HTTP server of an application that must be a worker, for as long as it leads to no Socket.IO server.
+"""Holds the main HTTP server of an application that must be a worker, until that routes to a Socket.IO server.
 
 A running server cannot give up its listener, so the node has its addresses from the start, and forwards its pages.
 
 Invariants:
-- The supervisor's private port stays free for another server, which may turn out to be the one with Socket.IO.
-  The waiting server then gets its addresses back.
-- The node forwards nothing before the reply to a test request, at which a lazy application loads.
+- The supervisor's private port stays free for another server, which may turn out to be the one with Socket.IO. The
+  waiting server then gets its addresses back.
+- The node forwards nothing until the server has replied to a test request, which makes a lazy application load.
 """
 
 import asyncio

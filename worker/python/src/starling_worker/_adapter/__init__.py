@@ -1,1 +1,1 @@
-"""Takes the application's emits and room changes, in a server and in a job."""
+"""Sends the application's emits and room changes to the nodes, from a server or from a job."""

@@ -72,7 +72,7 @@ class Adapter:
 
     @property
     def objection(self) -> str | None:
-        """Why the default mode would split the rooms. Only a message queue is known to reach other processes."""
+        """The error text if `--adapter auto` would split rooms between processes, as with a manager without a queue."""
         has_queue = issubclass(self._class, (socketio.PubSubManager, AsyncPubSubManager))
         if self._requested != "auto" or not self._name or has_queue or not control.shares_with_peers():
             return None
@@ -83,12 +83,12 @@ class Adapter:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the application was written for processes that reach only their own clients, or its queue."""
+        """Whether the preload has made this worker, without `resume`, and bypasses no manager of the application."""
         return self._options.automatic and not self._options.resume and (self.is_kept or not self._name)
 
     @property
     def isolates(self) -> bool:
-        """A session that recovers on another worker would miss the broadcasts of an isolated one."""
+        """Whether `isolate` has an effect. Not with recovery: a session on another worker would miss broadcasts."""
         return self.is_plain and not self._options.recover
 
     @property
@@ -107,7 +107,7 @@ class Adapter:
         return self._mode == "keep"
 
     def isolate(self, is_on: bool) -> None:
-        """Limits the broadcasts to this process, if the application was written for that."""
+        """Limits broadcasts to the clients of this process, if `isolates` allows that."""
         self._manager._parts.emitter.isolate(is_on and self.isolates)
 
     def describe(self) -> Json:

@@ -1,7 +1,7 @@
 """The client managers of a worker. They keep python-socketio's room tables, and send through the nodes.
 
-`Manager` reaches the clients of all workers, and `LocalManager` only those of this process. `adapter` also puts the
-methods of the first on an object of the second, so they use neither `super()` nor state other than `_parts`.
+`Manager` reaches the clients of all workers, and `LocalManager` only those of this process. The module `adapter` also
+binds the methods of `Manager` to a `LocalManager`, so they use neither `super()` nor state other than `_parts`.
 """
 
 import asyncio

@@ -1,1 +1,1 @@
-"""What every other folder may use. It depends on nothing else in this package."""
+"""Utilities for all other subpackages. They depend on nothing else in this package."""

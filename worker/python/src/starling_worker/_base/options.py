@@ -50,7 +50,7 @@ class Address(NamedTuple):
 
 def parse_seeds(url: str | Sequence[str] | None) -> tuple[Address, ...]:
     """Accepts one URL, several that are separated by commas, or a list. The default is in the environment."""
-    # Under `starling check`, no setting may lead to another node.
+    # Under `starling check`, the worker links only to the check's node, whatever its options and variables are.
     url = os.environ.get("STARLING_RUN_CHECK_URL", url)
     url = (os.environ.get("STARLING_URL") or cluster_urls()) if url is None else url
     urls = (part.strip() for each in ([url] if isinstance(url, str) else url) for part in each.split(","))

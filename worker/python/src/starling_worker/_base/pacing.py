@@ -1,21 +1,21 @@
-"""Limits how long a link's input keeps an event loop from the application's pages and timers.
+"""Splits a link's queued packets into batches, so that the application's HTTP requests and timers run between them.
 
-Handlers run after the reader has yielded, so a pass cannot stop at a deadline. It takes as many packets as would have
-needed about 10 ms in the previous one.
+Handlers run only after the reader has yielded, so a batch cannot stop at a deadline. Instead, it has as many packets as
+would have taken about 10 ms in the previous batch.
 
-Invariant: input that waits gets at least nine tenths of the time, however long the other tasks take.
+Invariant: while packets are queued, they get at least 90% of the time, however long the other tasks take.
 """
 
 import time
 from collections.abc import Iterator, Sized
 
-_PASS_SECONDS = 0.01
-# A pass may last this many times as long as the other tasks since the previous one.
+_BATCH_SECONDS = 0.01
+# A batch may take this multiple of the time that other tasks have taken since the previous batch.
 _SHARE = 9
-# The most packets that the reader handles itself, and that a first pass handles before its time is known.
+# The most packets that the reader handles without queueing them, and the most in a first batch.
 _READER_PACKETS = 4
 _FIRST_PACKETS = 16
-# Beyond this many frames, a pass takes the excess whatever that costs.
+# If more frames than this are queued, the next batch takes all of the excess, however long that takes.
 _INBOX_MAX = 1 << 16
 _GROWTH_MAX = 8
 
@@ -50,16 +50,16 @@ class Pacer:
 
     @property
     def limit(self) -> int:
-        """The packets that the reader may handle itself. The others wait in the link's inbox."""
+        """How many packets the reader may handle at once. The others wait in the link's inbox."""
         return 0 if self._is_active else min(self._size, _READER_PACKETS)
 
     def claim(self) -> bool:
-        """Returns whether the caller must start a task for `passes`."""
+        """Marks the pacer as active. Returns true if it was idle: the caller must then start a task for the batches."""
         was_active, self._is_active = self._is_active, True
         return not was_active
 
-    def passes(self, inbox: Sized) -> Iterator[int]:
-        """Yields the packets of each pass. The caller schedules `HandlerTime.begin`, handles them, and yields once."""
+    def batches(self, inbox: Sized) -> Iterator[int]:
+        """Yields the size of each batch. The caller schedules `HandlerTime.begin`, handles the batch, and yields."""
         handlers, self._size = self._handlers, min(self._size, _FIRST_PACKETS)
         while len(inbox) > 0:
             began, before, handlers.is_wanted = time.perf_counter(), handlers.seconds, True
@@ -72,6 +72,6 @@ class Pacer:
 
 
 def next_size(size: int, own: float, other: float) -> int:
-    """`own` and `other` are the seconds that the handlers and the other tasks took in a pass of `size` packets."""
-    allowed = max(_PASS_SECONDS, _SHARE * other)
+    """The size of the next batch, after one of `size` packets took `own` seconds and other tasks took `other`."""
+    allowed = max(_BATCH_SECONDS, _SHARE * other)
     return max(1, min(round(size * allowed / max(own, allowed / _GROWTH_MAX)), _INBOX_MAX))

@@ -13,7 +13,7 @@ from .._link.requests import new_future
 # The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
 _PROBE_SECONDS = 0.05
 _LATE_SECONDS = 0.01
-# A pause that ends this late has found the process busy. Timers are less late, and a thread holds the lock for 5 ms.
+# If a pause ends this late, the process was busy. An idle timer is more exact, and a thread holds the GIL for 5 ms.
 _BUSY_SECONDS = 0.004
 
 
@@ -33,7 +33,7 @@ class BlockedTime:
         return seconds
 
     def take_delayed(self) -> float:
-        """The length of the short pauses that have found the process busy since the last call, and all delays."""
+        """Estimates the busy seconds since the last call: each short pause that ended late, plus all lateness."""
         seconds, self._delayed_seconds = self._delayed_seconds, 0.0
         return seconds
 

@@ -1,7 +1,7 @@
-"""Estimates the utilization of the event loop or, with threads, that of the interpreter's lock.
+"""Estimates the utilization of the event loop or, with threads, that of the GIL.
 
-No Python event loop records its idle time. CPU time shows handlers that compute, and the probes of `blocked` that end
-late show those that make a synchronous call. The estimate is the larger of the two.
+No Python event loop records its idle time. CPU time reveals handlers that compute, and late timers (see `blocked`)
+reveal handlers that make a blocking call. The estimate is the larger of the two.
 """
 
 import time
@@ -15,7 +15,7 @@ _MS_MAX = 2**31
 
 class BusyTime:
     def __init__(self, *, has_own_thread: bool) -> None:
-        """An asyncio loop has its own thread, and is not busy while other threads compute."""
+        """With `has_own_thread`, as for asyncio, only the CPU time of the calling thread counts."""
         self._has_own_thread = has_own_thread
         self._began: tuple[float, float] | None = None
 

@@ -110,7 +110,8 @@ class Dispatcher:
         elif isinstance(frame, Moved) and frame.pending:
             connection.unplaced = True
         elif isinstance(frame, Closed) and connection.snapshot:
-            # It has crossed the release, so the node has ignored the last `SAVE`. `MOVED` follows.
+            # The node closed the connection before it read the release, so it has ignored the last `SAVE`. `MOVED`
+            # follows.
             for park in connection.snapshot.parks:
                 park()
         else:
@@ -123,7 +124,7 @@ class Dispatcher:
             connection.holds = self.keys.claimed_by(link, frame.conn)
 
     def evict(self, link: Link, frame: Evict) -> None:
-        """The client is back on another connection. Its old one ends with `CLOSED`, or else at a later tick."""
+        """The client has reconnected on another connection. Its old one ends with `CLOSED`, or else at a later tick."""
         socket = self._sockets.find(frame.sid, frame.namespace)
         if socket and socket.recoverable and not socket.parked and socket.recoverable.claim < frame.claim:
             eviction = _Eviction(link, frame.request, time.monotonic() + _EVICTION_SECONDS)
@@ -192,7 +193,8 @@ class Dispatcher:
             eviction.link.send(outgoing.evicted(eviction.request))
 
     def _drain(self, connection: Connection) -> Calls:
-        # It stands for the disconnect handlers, which can be the sender of a broadcast but make no join.
+        # Disconnect handlers run as this handler. It identifies the sender of a broadcast, and is too old to delay a
+        # replay.
         current_handler.set(Handler(connection.eio_sid, start=-math.inf))
         while True:
             with self._lock:

@@ -23,7 +23,7 @@ _REPORT_TICKS = 4
 
 
 class _Durations:
-    """The running times of one name's handlers. The counters only rise, so a report needs no lock."""
+    """The running times of one name's handlers. The counters only increase, so a report needs no lock."""
 
     def __init__(self) -> None:
         self._buckets = [0] * (len(_BOUNDS) + 1)
@@ -102,7 +102,8 @@ class Timings:
             return
         self.send_new_names()
         self._faults.send_unhandled()
-        # The node that measures the wait names the slow event, and a carried link does not lead there.
+        # Prefer a link that is not carried: its node measures this worker's queueing delay, and needs the handlers'
+        # times to name the slow event.
         usable = (link for link in self._links if link.ready and not link.silent)
         link = min(usable, key=lambda link: link.home is not None, default=None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):

@@ -1,1 +1,1 @@
-"""Lets the application's HTTP server and its guards decide about a client, and describes the application."""
+"""Passes handshakes through the application's HTTP server and middleware, and reports its settings to the nodes."""

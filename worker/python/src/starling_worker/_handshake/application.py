@@ -99,7 +99,7 @@ def _has(owner: object, path: str) -> bool:
 def _parser(packet_class: Any) -> str:
     packed = [base for base in packet_class.__mro__ if base.__name__ == "MsgPackPacket"]
     stock = packed[-1] if packed else socketio.packet.Packet
-    # The nodes convert no extension of the application's own.
+    # The nodes cannot convert a MessagePack extension that the application has defined.
     if any(getattr(packet_class, name, None) is not getattr(stock, name, None) for name in _CODEC):
         problem = "Starling supports only the serializers 'default' and 'msgpack', without an ext_hook"
         raise StarlingError("unsupported", problem)

@@ -66,14 +66,14 @@ class Profiler:
             profile["replays"] = True
         if self._is_supervised and site.has_peer:
             profile["peer_token"] = peer.TOKEN
-        # A handler may remove itself when it runs.
+        # The flag stays set, because a signal handler may remove itself when it runs.
         self._handles_signal |= self._is_supervised and signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
         if self._handles_signal and not self._is_closing:
             profile["serves_after_signal"] = True
         return profile | ({"http_port": site.http_port} if site.http_port else {})
 
     def settings(self) -> Json:
-        """What the supervisor's node adopts. It uses `origins` only while a worker replays no handshakes."""
+        """The settings for the supervisor's node. It uses `origins` only while handshakes bypass the HTTP server."""
         eio = self._server.eio
         origins = eio.cors_allowed_origins
         # The worker applies a function itself. An empty list turns Engine.IO's check off.
@@ -121,7 +121,7 @@ class Profiler:
         self._guarded |= bool(cluster.get("guarded"))
 
     def note_closing(self, links: Iterable[Link]) -> None:
-        """Lets a node that is shutting down close its port, because a closing worker waits for its last page."""
+        """Reports that the worker is closing, so that a node in shutdown closes its port and sends no more pages."""
         self._is_closing = True
         if self._handles_signal:
             self._send(self.profile(), links)

@@ -210,7 +210,7 @@ class Site:
             self._notices.once(f"Clients are {result}: {cause}")
 
     def _is_standalone(self) -> bool:
-        """Whether the application shows that it runs without an HTTP server."""
+        """Whether there is evidence that the application is meant to run without an HTTP server."""
         return self._is_waiting or bool(self._options.serve_clients) or not self._mounts.exist
 
     def _age(self) -> float:

@@ -1,4 +1,4 @@
-"""Installs the hooks of `_launch`, which must exist before the application's code runs. Python's start loads this.
+"""Installs the hooks of `_launch` when the interpreter starts, before the application's code runs.
 
 Invariant: this module and `ports` import nothing else from the package, and no server that the process does not use.
 """
@@ -106,7 +106,7 @@ class _AfterImport:
             if module.__name__ == name:
                 _patch(module, hook)
 
-        # A warning skips frames with such a file name, and so names the importer as it does without this hook.
+        # `warnings` skips frames with such a file name, so a warning names the importer as it would without this hook.
         execute_and_patch.__code__ = execute_and_patch.__code__.replace(co_filename="<starling importlib._bootstrap>")
         loader.exec_module = execute_and_patch
         return spec

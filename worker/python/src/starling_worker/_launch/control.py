@@ -64,7 +64,7 @@ def has_peers() -> bool:
 
 
 def shares_with_peers() -> bool:
-    """Whether the application has peers, and `--adapter keep` has not limited its rooms."""
+    """Whether the application's processes must share their rooms: it has several, and no `--adapter keep`."""
     return has_peers() and os.environ.get("STARLING_RUN_ADAPTER", "keep") != "keep"
 
 
@@ -75,7 +75,7 @@ def is_declared_local(path: str) -> bool:
 
 
 def report_variables() -> None:
-    """Ends the process if it has loaded a setting that the node lacks."""
+    """Reports the `STARLING_` variables that the process has loaded itself. Exits if the node needs one of them."""
     if names := variables.loaded():
         exit_if_refused(_request({"variables": names}))
 
@@ -86,7 +86,7 @@ def report_further_server(path: str) -> None:
 
 
 def object_to(reason: str) -> None:
-    """Reports why the process would give wrong results. Ends it, unless that would interrupt a service."""
+    """Reports why the process would give wrong results. Exits, unless that would interrupt a running service."""
     exit_if_refused(_request({"objection": reason}))
 
 

@@ -1,4 +1,4 @@
-"""What the preload reports about an HTTP server, and the supervisor's verdict. Its `control.md` specifies both."""
+"""What the preload reports about an HTTP server, and the reply. See `node/src/app/supervisor/control.md`."""
 
 import os
 from importlib import import_module
@@ -22,7 +22,7 @@ class Facts(NamedTuple):
 
     @classmethod
     def of(cls, library: str | None, ports: list[int]) -> "Facts":
-        """The facts that follow from the process and from the calling thread."""
+        """Creates the facts, and fills in those about the process and the calling thread."""
         port = os.environ.get("PORT", "")
         # Eventlet has a second object for the main thread.
         is_in_thread = import_module("threading").current_thread().name != "MainThread"

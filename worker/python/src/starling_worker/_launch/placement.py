@@ -1,8 +1,8 @@
-"""Reports each HTTP server that is about to listen to the supervisor, and moves its sockets as that decides.
+"""Reports each HTTP server to the supervisor before it listens, and moves its sockets as the supervisor decides.
 
 Invariants:
-- The node gets only the addresses of one HTTP application of a command, and that one leads to a Socket.IO server
-  or waits for one.
+- The node gets the addresses of only one HTTP application of a command. That application routes to a Socket.IO server,
+  or is expected to create one.
 - A process links after the node has those addresses, and before its Socket.IO server admits a client.
 - After an unexpected error before the first link, the server listens at its own addresses as a stock server.
 """
@@ -159,7 +159,7 @@ class Placement:
         waiting, taken = self._waiting, self._taken
         target = taken.target if taken and self._is_late else waiting and waiting.server.find()
         if not target or target.obstacle or target.server.eio is not eio:
-            # The client of a further server decides nothing.
+            # A client of a second Socket.IO server does not make this process a stock server.
             if not target or target.obstacle or not target.further:
                 self.decline((target and target.obstacle) or UNKNOWN_SERVER)
             return True
@@ -219,7 +219,7 @@ class Placement:
         return linker.find(front.name, front.application)
 
     def _require_worker(self, front: Front, addresses: list[Address], target: Any) -> None:
-        """Raises the reason if the supervisor does not make a worker of the Socket.IO server that was found."""
+        """Raises `ObstacleError` unless the supervisor decides that the target's Socket.IO server becomes a worker."""
         obstacle = front.obstacle or target.obstacle
         # All requests arrive at one private port, and so would pass the guards of only one of the servers.
         if self._taken and self._taken.front.server is not front.server:
@@ -233,12 +233,12 @@ class Placement:
             raise ObstacleError(verdict.reason)
 
     def _place_without_socket_io(self, front: Front, addresses: list[Address], is_private: bool) -> object:
-        """Returns `_LATER` or None."""
+        """Reports an HTTP server that routes to no Socket.IO server. Returns `_LATER` if it must wait, or None."""
         is_main = self._is_main()
-        # The search of the heap takes time, and no verdict depends on it unless a worker is needed.
+        # Searching the heap is slow, and the supervisor uses the result only if it needs a worker.
         is_searched = is_main and records.servers and not self._stock_reason and control.needs_worker()
         hidden = sys.modules[_LINKER].hidden_paths(front.server) if is_searched else ()
-        # An existing mount is probably for another server.
+        # If Socket.IO is mounted already, it probably belongs to another HTTP server.
         is_free = not (front.obstacle or self._stock_reason or self._waiting or (records.paths and not is_private))
         server = Facts.of(front.name, [address.port for address in addresses])._replace(
             socket_io="hidden" if hidden else "absent",
@@ -322,7 +322,7 @@ class Placement:
 
 
 def _can_watch(front: Front) -> bool:
-    """Imports the worker package, and so is called only for a server that is about to wait."""
+    """Whether this server can become a worker later. Only called when needed, because it imports the whole package."""
     # Without a supported python-socketio, the process never gets a worker.
     with contextlib.suppress(ImportError, AttributeError):
         return bool(import_module(_LINKER).can_wait(front.name))

@@ -12,7 +12,7 @@ _in_files: set[str] = set()
 
 
 def patch_dotenv(main: Any) -> None:
-    """pydantic-settings and `dotenv_values` read a file without changing the environment."""
+    """Records what python-dotenv reads, because pydantic-settings and `dotenv_values` do not set `os.environ`."""
 
     @around(main.DotEnv, "dict")
     def read(original: Any, /, *args: object, **named: object) -> object:
@@ -22,7 +22,7 @@ def patch_dotenv(main: Any) -> None:
 
 
 def loaded() -> list[str]:
-    """Only names, because the values can be secrets."""
+    """The names of those variables. It returns no values, because they can be secrets."""
     if (given := os.environ.get("STARLING_RUN_VARIABLES")) is None:
         return []
     names = {name for name, value in dict(os.environ).items() if value and _NAME.match(name)}

@@ -30,12 +30,12 @@ def overridden(owner: object, methods: Iterable[str], libraries: tuple[str, ...]
 
 
 def version_of(library: str) -> tuple[float, ...]:
-    """The version of an imported library. One that no longer states its version is recent."""
+    """The version of an imported library. A library without `__version__` counts as the newest."""
     return tuple(map(int, re.findall(r"\d+", _version_text(library)))) or (math.inf,)
 
 
 def too_old(library: str, needed: str) -> str:
-    """A reason to serve as stock."""
+    """The reason to run as a stock server if a library is too old."""
     return f"it has {library} {_version_text(library)}, and a worker needs {needed} or later"
 
 

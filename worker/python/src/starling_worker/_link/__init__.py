@@ -1,1 +1,1 @@
-"""The links to the nodes: how they open, what waits for them, and the requests that they carry."""
+"""The links to the nodes: dialling, the backlog of unconfirmed operations, and requests."""

@@ -2,7 +2,8 @@
 
 The links of an attempt stop before `HELLO`, so the one that is not chosen has no effect on its node.
 
-Invariant: only a stalled link without clients gives way to a socket, because a new link closes those of the old one.
+Invariant: a socket replaces a stalled carried link only if that has no clients, because a new link disconnects the
+clients of the old one.
 """
 
 from collections.abc import Callable

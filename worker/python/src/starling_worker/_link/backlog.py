@@ -108,9 +108,9 @@ class Backlog:
             self.unlinked(node)
 
     def linked(self, node: object, dialed: Mark, stamp: bytes = b"") -> tuple[Json, bytes]:
-        """Returns what a link must state in `HELLO`, and the frames that follow. It has those after `dialed` itself.
+        """Returns the `backlog` key of a new link's `HELLO`, and the frames to resend after it.
 
-        `stamp` stands for the stamps of the dropped operations.
+        The link has already buffered the frames after `dialed`. `stamp` replaces the stamps of dropped operations.
         """
         confirmed, dropped = self._confirmed_by(node), min(self._dropped, dialed)
         self._receivers[node] = _Receiver(confirmed, math.inf)
@@ -128,7 +128,7 @@ class Backlog:
         self._receivers[node] = _Receiver(self._confirmed_by(node), self._ticks + _ABSENT_TICKS)
 
     def can_resend(self, node: object) -> bool:
-        """Whether every operation that the node has not confirmed is still here."""
+        """Whether the backlog still has every operation that the node has not confirmed."""
         self.seal()
         return self._dropped.visible <= self._confirmed_by(node).last
 

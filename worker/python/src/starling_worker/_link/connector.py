@@ -21,7 +21,7 @@ class Connector:
         self._carrier: Carrier | None = None
         self._attempts: dict[Address, Attempt] = {}
         self._probes: dict[CarriedLink, Probe] = {}
-        # By the link that each replaces.
+        # Maps each TCP link that is ending to the carried link that replaces it.
         self._replacements: dict[Link, Link] = {}
         self._unopened: list[Link] = []
 
@@ -31,7 +31,7 @@ class Connector:
 
     @property
     def carrier(self) -> Carrier | None:
-        """That of the home link, while it is open."""
+        """The home link's carrier, while that link is open."""
         return self._carrier if self._carrier and self._carrier.home.failure is None else None
 
     def start_carrying(self, home: Link) -> None:
@@ -75,7 +75,7 @@ class Connector:
                 link.fail(StarlingError("timeout", "it has stalled over QUIC, and a link over TCP replaces it"))
 
     def replace(self, link: Link, carried: CarriedLink) -> None:
-        """Ends a link with a socket of its own, for a carried one that awaits its `HELLO`."""
+        """Ends a TCP link, and keeps `carried` as its replacement, which has not sent `HELLO` yet."""
         self._replacements[link] = carried
         link.fail(StarlingError(RETURNED, "a link over QUIC replaces it"))
 

@@ -1,8 +1,4 @@
-"""The order in which a link's frames are handled behind a backlog of client packets.
-
-Invariant: only `CLUSTER` and the frames of carried links overtake others, so that an overloaded worker links to a new
-node before that node's clients miss its broadcasts.
-"""
+"""Queues a link's frames while the worker has more client packets than it can handle at once."""
 
 from collections.abc import Iterator
 
@@ -11,7 +7,7 @@ from .link import Link
 
 
 def in_turn(link: Link, frames: Iterator[Frame], limit: float) -> Iterator[Frame]:
-    """Yields the frames up to `limit` packets of clients, and adds the others to the link's inbox."""
+    """Yields frames until `limit` client packets have been yielded, and queues the rest in the link's inbox."""
     if link.inbox:
         yield from waiting(link, limit)
     for frame in frames:
@@ -27,7 +23,7 @@ def in_turn(link: Link, frames: Iterator[Frame], limit: float) -> Iterator[Frame
 
 
 def waiting(link: Link, limit: float) -> Iterator[Frame]:
-    """Takes up to `limit` packets of clients from the link's inbox, with the frames between them."""
+    """Yields up to `limit` client packets from the link's inbox, with the other frames between them."""
     while link.inbox and limit > 0:
         frame = link.inbox.popleft()
         limit -= isinstance(frame, Data)

@@ -15,7 +15,7 @@ def bucket_of(room: str) -> int:
 
 class Interest:
     def __init__(self) -> None:
-        # For each bucket, the number of the node's threads that have reported it. None until the first report.
+        # For each bucket of rooms, how many of the node's threads have reported members. None until the first report.
         self._threads: bytearray | None = None
 
     def update(self, added: Iterable[int], removed: Iterable[int]) -> None:

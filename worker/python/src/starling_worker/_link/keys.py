@@ -1,8 +1,8 @@
 """The keys of `workers.route_by` that this worker holds.
 
 Invariant: a key is held from its first claim until every connection that has claimed it has been released here. A node
-grants a key to one worker only after all others have reported that they do not hold it. A lingering worker holds
-it a little longer, unless a node requests it, so that a lone client can return.
+grants a key to one worker only after all others have reported that they do not hold it. A lingering worker holds it a
+little longer, unless a node requests it, so that the key's only client can reconnect to it.
 """
 
 import math
@@ -32,7 +32,7 @@ class Keys:
         self._claims: dict[tuple[Link, int], list[tuple[str, Hold]]] = {}
         self._highest = 0
         self._is_keeping = False
-        # The holds without a claim, each with the time at which it ends.
+        # The keys that are held without a connection, each with its expiry time.
         self._unclaimed: dict[Hold, float] = {}
 
     @property
@@ -40,7 +40,7 @@ class Keys:
         return len(self._holds)
 
     def keep(self, is_on: bool) -> None:
-        """Sets whether a key stays held after its last connection."""
+        """Sets whether a key stays held for a while after its last connection has ended."""
         self._is_keeping = is_on
         self.tick()
 

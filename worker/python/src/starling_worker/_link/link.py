@@ -59,13 +59,13 @@ class Link:
         self.takes_seen = False
         self.has_had_clients = False
         self.orders_removals = False
-        # Whether the node takes `RETAIN`, and the age of a joining handler. One of 0.7.0 does not.
+        """Whether the node delays an operation until it has the removals in its stamp. A node of 0.7.0 does not."""
         self.takes_values = False
-        """Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not."""
+        """Whether the node supports `RETAIN` and `AWAIT_REPLAY_SINCE`. A node of 0.7.0 does not."""
         self.is_to_own_node = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()
-        """The frames that have been read, and wait for their pass."""
+        """The frames that have been read, and wait for a later batch."""
         self.urgent = True
         self.hold = 0.0
         self.changes = 0

@@ -20,7 +20,7 @@ class Losses:
         self._after = 0
 
     def add(self, run: bytes) -> None:
-        """Takes frames that each follow their `RESENT`, with stamps between them."""
+        """Records the targets of dropped operations. In `run`, each follows its `RESENT`, with stamps between them."""
         bodies = [body for body in Splitter().feed(run) if body[0] != outgoing.AFTER]
         for numbering, body in zip(bodies[::2], bodies[1::2], strict=True):
             for target in _targets(Reader(body)):

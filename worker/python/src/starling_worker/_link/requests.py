@@ -17,7 +17,7 @@ OnAck = Callable[[Packet], object]
 
 # python-socketio keeps a callback forever, but a node needs a limit for a client of another worker.
 ACK_SECONDS = 600
-# The default timeout of `call`. A later ack is not worth keeping a link for, because most never arrive.
+# How long an expected ack prevents the replacement of a link: the default timeout of `call`. Later acks are rare.
 _PROMPT_ACK_SECONDS = 60
 
 LINK_LOST = "link_lost"

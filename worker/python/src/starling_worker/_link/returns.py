@@ -1,7 +1,7 @@
-"""Moves a link that has fallen back to a socket into the home link again, because only carried links keep causal order.
+"""Replaces a link that has fallen back to TCP with a carried link again, because only those keep causal order.
 
-Invariant: a socket ends only when its carried link is open, and nothing on it could be lost. It has never had a client,
-no request awaits a response on it, and the backlog has all that its node has not confirmed.
+Invariant: the TCP link ends only when the carried link is open and nothing can be lost: the TCP link has never had a
+client, no request on it awaits a response, and the backlog has every operation that its node has not confirmed.
 """
 
 from dataclasses import dataclass
@@ -12,10 +12,10 @@ from .connector import Connector
 from .link import Link
 from .links import Links
 
-# The time before the first dial: 1 s. It doubles, up to about 4 min, while the carried links do not last.
+# The delay before the first dial: 1 s. It doubles, up to about 4 min, each time a carried link soon falls back again.
 _FIRST_WAIT_TICKS = 4
 _MAX_WAIT_TICKS = 1024
-# A carried link has lasted if it did not fall back for this long: 1 min.
+# A carried link that has not fallen back for this long counts as stable, which resets the delay: 1 min.
 _LASTING_TICKS = 240
 # Each dial that fails adds a second to the time before the next, up to 10 s.
 _RETRY_TICKS = 4
@@ -39,7 +39,7 @@ class Returns:
         self._ticks = 0
         self._attempts: dict[Link, _Attempt] = {}
         self._dials: dict[Link, tuple[CarriedLink, _Attempt]] = {}
-        # The tick of the last return to each node, and the wait before it.
+        # For each node, the tick at which its link last became a carried one again, and the delay before that attempt.
         self._recent: dict[object, tuple[int, int]] = {}
 
     def tick(self) -> None:
@@ -54,7 +54,7 @@ class Returns:
                 self._dials[link] = carrier.dial(link.reached, link.address), attempt
 
     def advance(self) -> None:
-        """Evaluates the dials that have an outcome."""
+        """Handles each finished dial: replaces the TCP link, or schedules another attempt."""
         for link, (carried, attempt) in [*self._dials.items()]:
             if not (carried.accepted or carried.failure):
                 continue

@@ -1,6 +1,9 @@
-"""The tasks, timers and threads that a handler has begun. After a join, one of them may still refuse the visitor.
+"""Tracks the tasks, timers and threads that an event handler has started.
 
-Invariant: nothing is observed in an application without replays.
+After the handler has joined a room, one of them may still finish a check and remove the socket, so the room's replay
+waits for them.
+
+Invariant: nothing is tracked in an application without replays.
 """
 
 import asyncio
@@ -18,15 +21,15 @@ from typing import Any
 
 # A handler may run for as long as its socket is connected, so one that is older than this is not waited for.
 HANDLER_SECONDS = 10
-# For so long after its join, what a handler has begun counts as its work.
+# For how long after a join the handler's pending tasks, timers and threads can delay the replay.
 BEGUN_SECONDS = 2
-# From this number on, a handler's oldest records give way to new ones.
+# The most tasks, timers and threads that are tracked for one handler. Beyond that, the oldest are dropped.
 _BEGUN_MAX = 512
 
 
 @dataclass(eq=False, slots=True)
 class Handler:
-    """One call of the application for a connection, with everything that follows from it."""
+    """One call of an event handler for a connection, with the background work that it starts."""
 
     eio_sid: str
     start: float = field(default_factory=time.monotonic)
@@ -47,13 +50,13 @@ _loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
 
 
 def observe() -> None:
-    """From now on, records what handlers begin on threads, on greenlets and on the running event loop."""
+    """Starts to record the threads, greenlets, tasks and timers that handlers create."""
     _observe_threads()
     loop = asyncio._get_running_loop()
     if loop is None or loop in _loops:
         return
     _loops.add(loop)
-    # A loop that is written in C may take no attributes.
+    # A loop that is written in C may not allow setting attributes.
     with contextlib.suppress(AttributeError):
         _wrap(loop, "create_task", _note_future)
         _wrap(loop, "run_in_executor", _note_future)
@@ -84,7 +87,7 @@ def _wrap(owner: object, name: str, note: Callable[[Handler, Any, tuple[Any, ...
 
 
 def recent_handler() -> Handler | None:
-    """A task inherits its handler, and can outlive it by far."""
+    """The current handler, unless it began long ago: a task inherits its handler, and can run much longer."""
     handler = current_handler.get()
     return handler if handler and time.monotonic() - handler.start < HANDLER_SECONDS else None
 

@@ -72,7 +72,7 @@ class Snapshot(NamedTuple):
     sockets: dict[str, tuple[str, list[Hashable]]]
     """The id and the rooms, by namespace."""
     parks: list[Callable[[], None]]
-    """Each parks a socket. They run if the connection ends before its node has read the release."""
+    """Functions that send each socket's `PARK`. They run if the connection ends before the node reads the release."""
 
 
 class Scope:
@@ -93,10 +93,12 @@ class Socket:
     admission: Admission = Admission.PENDING
     early_rooms: list[Hashable] = field(default_factory=list)
     early_events: Sequence[tuple[str | None, Packet]] = ()
-    """The broadcasts from before its admission that follow the replay of their room, each with that room."""
+    """The broadcasts from before the socket's admission, each with its room. They are sent after that room's replay."""
     later_events: Sequence[tuple[Sequence[str] | None, Packet]] = ()
-    """The other events since the first of those, which follow the admission. Each has the rooms whose early events it
-    must not overtake, or None if it has an ack."""
+    """The other events since the first of `early_events`, which are sent after the admission.
+
+    Each has the rooms whose early events it must not overtake, or None if it has an ack.
+    """
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None
@@ -150,7 +152,7 @@ class Connection:
     last_join: float | None = None
     """When a join was last announced for a replay, until `SETTLED` is sent."""
     awaits_save: bool = False
-    """A socket has joined or left a room or got an event, and its session is saved when the running handlers end."""
+    """Whether to save the session when the running handlers end, because of a join, a leave or an emit."""
     restoring: Restore | None = None
     """Set while the connect handler of a resumed or recovered socket runs."""
     saved_identity: Identity | None = None
@@ -167,7 +169,7 @@ class Connection:
     environ_size: int = 0
     """The number of entries in the environ after the last connect handler."""
     added_entries: frozenset[str] = frozenset()
-    """The names of those that event handlers have added, on this worker or an earlier one."""
+    """The names of the environ entries that event handlers have added, on this worker or an earlier one."""
     holds: Sequence[tuple[str, Hold]] = ()
     """The keys of `workers.route_by` that it has claimed, each with its namespace, or with "" for all."""
     last_handler: threading.Event | None = None

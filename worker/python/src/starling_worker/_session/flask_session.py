@@ -42,7 +42,7 @@ class CookieSession:
         }
 
     def is_void(self, earlier: Mapping[str, str] | None) -> bool:
-        """Whether the cookie no longer opens a session. `earlier` has the saved digests, if there are any."""
+        """Whether the cookie's session is empty now, as after a logout. `earlier` has the saved digests, if any."""
         return not self.digests and (self._has_cookie if earlier is None else bool(earlier))
 
     def merge(self, saved: Mapping[Any, Any], earlier: Mapping[str, str] | None) -> Any:

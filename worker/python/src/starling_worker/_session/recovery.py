@@ -66,7 +66,7 @@ class Recovery:
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
         connection.link.send((outgoing.join if joins else outgoing.leave)(connection.conn, socket.namespace, room))
-        # The reports of another node can be late, so any leave may be effective there.
+        # Another node may have joins that it has not reported yet, so even a needless leave can have an effect there.
         if not joins and not (is_needless and connection.link.is_to_own_node):
             self._links.share_removal(connection.link, socket.namespace, socket.sid)
         self.count_change(socket)
@@ -116,7 +116,7 @@ class Recovery:
         self.forget(socket)
 
     def defer_park(self, socket: Socket) -> Callable[[], None]:
-        """Returns a function that parks the socket as it was last saved, and still works after `forget`."""
+        """Returns a function that stores the socket's last saved state for recovery. It still works after `forget`."""
         if (session := socket.recoverable) is None or socket.state is None or socket.admission is Admission.PENDING:
             return lambda: None
         return partial(self._send_park, socket, replace(session, unconfirmed=[*session.unconfirmed]), socket.state)

@@ -1,6 +1,6 @@
-"""Limits what the reports of one session cost.
+"""Limits how often a worker reports one session to its backup node (see `reports`).
 
-Each one follows a withdrawal at every node, and adds copies of the session's events to the journal of its backup.
+Each report costs a withdrawal at every node, and copies of the session's events in the backup's journal.
 """
 
 _REPORTS_PER_SECOND = 50
@@ -33,5 +33,5 @@ class ReportRate:
 
 
 def _leak(level: float, limit: int, seconds: float) -> float:
-    """What has overflowed is forgotten, so that a burst does not count against the events long after it."""
+    """Drains a bucket. It discards the overflow, so that a burst does not count against much later events."""
     return max(0.0, min(level, limit) - seconds * limit)

@@ -1,9 +1,11 @@
 """Reports each session to a second node, its backup, so that it survives the loss of this worker with its node.
 
+When the session changes, the worker withdraws the report until it has sent a new one.
+
 Invariants:
 - After a join, a leave or an emit, every link carries the withdrawal before any later frame.
 - A report has the socket's session as it was after the last emit that the report covers.
-- A session above the limits of `ReportRate` is busy. It has no report, and so costs no frames.
+- A session above the limits of `ReportRate` counts as busy. It has no report, and so costs no frames.
 """
 
 import secrets
@@ -17,7 +19,7 @@ from .._wire import outgoing
 from .connection import Recoverable, Socket
 from .report_rate import BYTES_PER_SECOND, ReportRate
 
-# A session is reported at this tick after its start, its last join or leave, or its last emit above the limits.
+# A session is reported this many ticks after its start, its last join or leave, or its last emit above the limits.
 _QUIET_TICKS = 3
 
 # Calls `note_saved` if a socket's state has changed.
@@ -33,7 +35,7 @@ class _Status:
     """That of the last report or withdrawal."""
     is_reported: bool = False
     is_busy: bool = False
-    """Whether the nodes know that the limits are why it has no report."""
+    """Whether the worker has notified the nodes that the session has no report because it exceeds the rate limits."""
     rate: ReportRate = field(default_factory=ReportRate)
     backup: Link | None = None
     backup_has_state: bool = False
@@ -60,7 +62,7 @@ class Reports:
         self._emitted: set[_Status] = set()
         # Spreads the workers over the nodes. One worker has few backups, so that its frames share writes.
         self._choice = secrets.randbits(16)
-        # The links that have had their `WELCOME`, and those of them that were fit to be backups at the last tick.
+        # The links that have received `WELCOME`, and those of them that could serve as a backup at the last tick.
         self._links: list[Link] = []
         self._fit: list[Link] = []
         self._ticks = 0
@@ -84,7 +86,7 @@ class Reports:
             self._pending.add(self._statuses[socket])
 
     def note_change(self, socket: Socket) -> None:
-        """Must directly follow a join or a leave."""
+        """Withdraws the session's report. Call it directly after a join or a leave."""
         if status := self._statuses.get(socket):
             status.due_tick = self._ticks + _QUIET_TICKS
             if status.is_reported:
@@ -92,7 +94,7 @@ class Reports:
                 self._withdraw(status, lazy=False)
 
     def note_emit(self, socket: Socket, size: int) -> None:
-        """Must directly follow an emit. The report waits for `renew`, because the caller may change its session."""
+        """Call this directly after an emit. The next report waits for `renew`, as the caller may change the session."""
         if status := self._statuses.get(socket):
             if status.is_reported:
                 self._pending.add(status)
@@ -105,7 +107,7 @@ class Reports:
         return [(status, status.session.last) for status in self._emitted]
 
     def renew(self, renewals: Renewals, save: SaveState) -> None:
-        """Reports those sessions again that have had no further emit, because their emitting code has continued."""
+        """Sends a new report for each session without a further emit. The code that emitted has continued by now."""
         for status, last in renewals:
             if status.session.last != last or status not in self._emitted:
                 continue
@@ -149,7 +151,7 @@ class Reports:
         return others[self._choice % len(others)] if others else None
 
     def _withdraw(self, status: _Status, lazy: bool, state: bytes | None = None) -> None:
-        """With `lazy`, only the backup gets the withdrawal at once."""
+        """Notifies the nodes that the report is outdated. With `lazy`, that may be delayed for all but the backup."""
         self._serial += 1
         status.serial, status.is_reported = self._serial, False
         frame = status.frame(quiet=False, state=state)
@@ -180,7 +182,7 @@ class Reports:
 
 
 def _copy_emits(status: _Status, backup: Link) -> None:
-    """Copies the newest events that the backup lacks. A client that lacks earlier ones gets a new session."""
+    """Sends the backup the newest events that it lacks. A client that has missed older ones gets a new session."""
     frames, size = [], 0
     for position, previous, packet in reversed(status.session.unconfirmed):
         size += packet.size

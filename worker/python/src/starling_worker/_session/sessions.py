@@ -59,7 +59,7 @@ class Sessions:
         self._reports.renew(renewals, self._save_after_emit)
 
     def _save_after_emit(self, socket: Socket) -> None:
-        """Saves a change at once, and again after the running handlers, which may count the event only later."""
+        """Saves a changed session at once, and again after the running handlers, which may still update it."""
         self.save(socket.connection)
         socket.connection.awaits_save = True
 
@@ -78,7 +78,7 @@ class Sessions:
                     self._reports.note_saved(socket)
 
     def save_after_handlers(self, connection: Connection) -> None:
-        """A handler often records a room in the session. After a crash, the socket should have both or neither."""
+        """Saves the session once no handler runs, so that a crash cannot separate a join from the handler's record."""
         if connection.awaits_save and not connection.handlers:
             connection.awaits_save = False
             self.save(connection)

@@ -329,7 +329,8 @@ class Sockets:
 
         def end(_: object) -> None:
             if link.silent:
-                # The caller goes on, so another sender's later removal could overtake a join.
+                # The caller continues without the node's reply, so another sender's later removal could overtake its
+                # join.
                 self._links.share_removal(link, socket.namespace, socket.sid)
             applied.set_result(None)
 

@@ -56,7 +56,7 @@ def room_name(room: object) -> str:
 
 
 def _plain(value: object) -> object:
-    """The simplest value that is the same key of a dict, such as 1 for `True`, 1.0 and a member of an `IntEnum`."""
+    """The simplest value that is equal as a dict key, such as 1 for `True`, 1.0 or a member of an `IntEnum`."""
     if isinstance(value, tuple):
         return tuple(map(_plain, value))
     if isinstance(value, str):
@@ -69,7 +69,7 @@ def _plain(value: object) -> object:
 
 
 def has_one_name(room: object) -> bool:
-    """False if an equal room may have another name, as an object with its own `__eq__` can."""
+    """Whether all rooms that equal this one have the same name. An object with its own `__eq__` may break that."""
     return room is None or isinstance(room, (str, int, float, UUID))
 
 

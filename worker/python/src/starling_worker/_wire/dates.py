@@ -1,4 +1,4 @@
-"""Carries the dates of MessagePack clients in the default encoding.
+"""Encodes the dates of MessagePack clients in the default JSON encoding, so that they stay dates.
 
 A date is its ISO text with the final Z written as an escape. The case of the escape selects the extension: notepack's,
 which a stock server passes to handlers as an `ExtType`, or the timestamp of the specification.
@@ -17,7 +17,7 @@ from socketio.packet import Packet
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NANOS_PER_SECOND = 10**9
 _NANOS_PER_MILLI = 10**6
-# Stands for the beginning of the escape while a date passes through JSON.
+# A placeholder for the start of the escape during JSON encoding and decoding.
 _MARK = secrets.token_hex(16)
 _ESCAPED = re.compile(r'(?<!\\)("(?!0000)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3,9})\\u005(?=[aA]")')
 
@@ -68,7 +68,7 @@ class _Json:
 
 
 def packet_class_for(original: Any) -> type:
-    """A class for the default encoding that takes and gives the same dates as a `MsgPackPacket`."""
+    """A packet class for the default encoding that accepts and returns the same dates as a `MsgPackPacket`."""
     return type("Packet", (Packet,), {"json": _Json(getattr(original, "dumps_default", None))})
 
 

@@ -163,7 +163,7 @@ class Error(NamedTuple):
 
 
 class Probe(NamedTuple):
-    """The node times the reply, to learn how long its clients' packets wait."""
+    """A request for an immediate reply. The node times it to measure the worker's queueing delay."""
 
 
 class Dialed(NamedTuple):

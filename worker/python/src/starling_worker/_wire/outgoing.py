@@ -29,7 +29,7 @@ WITH_ROOMS = 2
 SUBMIT = 4
 RESUBMIT = 8
 FOR_REPLAY = 16
-# The kind of a stamp.
+# The frame kind of a stamp, which lists the operations that a node must apply before the next frames.
 AFTER = 119
 _WITH_HOME = 2
 _ABORT = 1
@@ -81,7 +81,7 @@ def write(conn: int, message: Packet) -> bytes:
 
 
 def write_broadcast(conn: int, message: Packet, rooms: Collection[str]) -> bytes:
-    """A `WRITE` that stays behind the withheld events of these rooms."""
+    """A `WRITE` that the node delivers after the events which it is withholding for the replays of these rooms."""
     return frame(68, u64(conn), u8(WITH_ROOMS), packet(message), texts(rooms))
 
 
@@ -122,7 +122,7 @@ def leave_nothing(to: Target, flags: int) -> bytes:
 
 
 def after(removals: Collection[tuple[int, int]]) -> bytes:
-    """A stamp. The pair of zeros distinguishes it from that of a carrier."""
+    """A stamp that lists removals. The leading pair of zeros distinguishes it from a stamp that a node has added."""
     return frame(AFTER, u32(len(removals) + 1), *(u64(sender) + u64(last) for sender, last in [(0, 0), *removals]))
 
 
@@ -150,7 +150,7 @@ def retain(to: Target, flags: int, message: Packet) -> bytes:
 
 
 def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet], age_ms: int = 0) -> bytes:
-    """`AWAIT_REPLAY`, or with the age of the joining handler `AWAIT_REPLAY_SINCE`."""
+    """`AWAIT_REPLAY`, or `AWAIT_REPLAY_SINCE` if `age_ms` states how long the handler had run before its join."""
     fields = u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early)
     return frame(126, *fields, u32(age_ms)) if age_ms > 0 else frame(122, *fields)
 

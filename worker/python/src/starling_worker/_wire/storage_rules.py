@@ -1,8 +1,8 @@
-"""Which broadcasts the nodes store. Their settings differ during a rolling deploy.
+"""Decides which broadcasts the nodes store. The nodes' settings can differ during a rolling deploy.
 
-A room has a history if any node gives it one, because the new code may already use it. An event is replayed only if all
-nodes name it, because the clients of another node would not be recognized when they reconnect. A retained event
-takes the same path, and the node stores it apart.
+A room has a history if any node's settings give it one, because the new code may already use it. An event is replayed
+only if all nodes list its name, because the clients of any other node would not be recognized when they reconnect. The
+same rule applies to a retained event, which the node stores separately.
 """
 
 import re
@@ -33,7 +33,7 @@ class StorageRules:
         self._by_node: dict[object, Json] = {}
         self._history: list[re.Pattern[str]] = []
         self._events: set[str] = set()
-        # Those of the events that are retained.
+        # The names in `_events` that are retained events.
         self._retained: set[str] = set()
         # The `replay.rooms` of each node that has any.
         self._replay_rooms: list[list[re.Pattern[str]]] = []
@@ -63,7 +63,7 @@ class StorageRules:
         return not self.has_history(room) and all(_matches(patterns, room) for patterns in self._replay_rooms)
 
     def is_for_replay(self, event: object, rooms: Sequence[str]) -> bool:
-        """Whether an event for all members of these rooms is stored by its name."""
+        """Whether a broadcast of this event to all members of these rooms is stored for replay."""
         return _name(event) in self._events and len(rooms) <= 1 and self.replays(rooms[0] if rooms else None)
 
     def retains(self, event: object) -> bool:
