@@ -59,7 +59,7 @@ const REST: &[Stage] = &[
     // The system tests mostly wait, so the compilers use the cores meanwhile. Only one lane can hold cargo's lock.
     &[
         Lane::Background(&["eslint", "mypy", "clippy", "fuzz-check", "build-tests", "simulation", "doctest"]),
-        Lane::Normal(&["e2e-js", "installs", "examples", "worker-py"]),
+        Lane::Normal(&["e2e-js", "examples", "worker-py"]),
         Lane::Normal(&["e2e-python", "worker-js"]),
     ],
     &[Lane::Normal(&["nextest"]), Lane::Normal(&["compat", "k8s", "docs"])],
@@ -71,7 +71,7 @@ const REST: &[Stage] = &[
 const LONG: &[Stage] = &[
     &[Lane::Normal(&["install", PACKAGES]), Lane::Normal(&[BUILD])],
     &[
-        Lane::Normal(&["e2e-js", "worker-py"]),
+        Lane::Normal(&["e2e-js", "installs", "worker-py"]),
         Lane::Normal(&["worker-js", "worker-newest"]),
         Lane::Background(&["instructions"]),
     ],
