@@ -1,5 +1,5 @@
 // `cargo xtask trial scaling`: three overloaded replicas become six, on stock servers with Redis and under
-// `starling start`. docs/benchmarks.md defines the results. The part `even` checks that an even load moves nobody.
+// `starling start`. docs/benchmarks.md defines the results. The part `even` checks that an even load moves no client.
 // It needs root for its test machines, and the variables STARLING_BIN and WORKER_PYTHON.
 
 import assert from "node:assert/strict";
@@ -23,13 +23,13 @@ const REPLICAS = 3;
 /** The users of one replica at 1.3 times its capacity, and at 0.65 times. */
 const USERS = { overload: 40, even: 20 };
 const OVERLOAD_MS = 20_000;
-/** A state counts from the moment since which it has held for `HOLD_MS`. */
+/** A state counts as reached once it has held for `HOLD_MS`. Its time is the start of that period. */
 const STATES = {
   recovered: (/** @type {Users} */ users) => users.shareBelow(2000) >= 0.95,
   fast: (/** @type {Users} */ users) => STATES.recovered(users) && users.slowestMedianMs < 200,
 };
 const [HOLD_MS, SAMPLE_MS, LIMIT_MS] = [8000, 250, 240_000];
-/** How long the acks may take to become fast once they have recovered. An uneven spread can prevent that for good. */
+/** How long the acks may take to become fast once they have recovered. With unevenly spread users, they may never do so. */
 const FAST_LIMIT_MS = 30_000;
 
 /** @typedef {{ recovered: number, fast: number, failures: number, moved: number, missed: number }} Result the times are in seconds */

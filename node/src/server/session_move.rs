@@ -10,7 +10,7 @@
 //! Invariants:
 //! - Both nodes have accepted the client, and the application's guards have had the same result on both, apart from the
 //!   properties that the operator has listed in `cluster.move_ignored_properties`.
-//! - The first node alone decides, and its session stays open until then. Any doubt leads to a relay.
+//! - The first node alone decides, and its session stays open until then. After any failure the WebSocket is relayed.
 //! - The client never learns the new id.
 
 pub(super) mod first_request;
@@ -118,7 +118,7 @@ async fn reopen(shard: &Rc<Shard>, first: &FirstRequest) -> Result<Sid, RelayCau
         (None, None)
     };
     first.compare(context, &request, acceptance.as_ref())?;
-    // The client has the first node's open packet. Without a receiver, this one would count as lost.
+    // The client has the first node's open packet. Keep the receiver, or this second one would count as lost.
     let (reply, _open_packet) = oneshot::channel();
     shard.with(|gateway| {
         let sid = gateway.open_polling(new_session, reply, clock::now());

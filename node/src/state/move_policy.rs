@@ -101,7 +101,7 @@ impl MovePolicy {
         self.0.lock().differences.clone()
     }
 
-    /// Whether new sessions stay, so that the application's guards do not run twice in vain.
+    /// Whether moves are paused, so that the application's guards do not run twice in vain.
     pub(crate) fn is_paused(&self, now: Instant) -> bool {
         self.0.lock().is_paused(now)
     }

@@ -47,7 +47,7 @@ impl Findings {
         self
     }
 
-    /// The digest and the properties each cover the session.
+    /// Whether two workers' findings match. It ignores `session`, which the digest and the properties each cover.
     pub(crate) fn agree_with(&self, other: &Findings) -> bool {
         let has_same_properties = self.properties.is_some() && self.properties == other.properties;
         (self.guarded, self.once) == (other.guarded, other.once) && (self.digest == other.digest || has_same_properties)

@@ -1,4 +1,5 @@
-// Many stock clients with the default transports, for tests/instances/server.mjs. Unlike a load, a crowd only counts.
+// Many stock clients with the default transports, for tests/instances/server.mjs. Unlike load.mjs, this only counts
+// connections and deliveries.
 
 import { io } from "socket.io-client";
 import { pause, until } from "../wait.mjs";

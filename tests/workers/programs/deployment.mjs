@@ -18,8 +18,8 @@ import { INSTANCES, namespaceIn, OUTAGE_LANES, STORED } from "./values.mjs";
 
 const cwd = fileURLToPath(new URL(".", import.meta.url));
 /**
- * A stall ends by then, also if a turn of its chain waits for the stalled instance. After a longer loss, the senders'
- * retransmissions can be further apart than a node waits for a cause.
+ * A stall ends after this time, even if a call of the chain is waiting for the stalled instance. After a longer packet
+ * loss, retransmissions can be further apart than a node waits for a missing earlier event.
  */
 const STALL_MS = { pause: 400, loss: 150 };
 const NAMESPACES = Array.from({ length: OUTAGE_LANES }, (_, lane) => [namespaceIn(lane, "/"), namespaceIn(lane, "/other")]).join();
@@ -104,8 +104,8 @@ export class Deployment {
   }
 
   /**
-   * Lets the other two instances take turns while one stalls. Each turn begins when both have the effects of the previous one.
-   * Returns the replies when all effects have reached every instance and these clients.
+   * While one instance stalls, the other two make the calls alternately. Each call begins when both have the effects of
+   * the previous one. Returns the replies when all effects have reached every instance and these clients.
    * @param {number} stalled @param {"pause" | "loss"} fault @param {[name: string, request: object][]} turns @param {Socket[]} clients
    */
   async chain(stalled, fault, turns, clients) {
@@ -133,7 +133,8 @@ export class Deployment {
     const reply = this.request(slot, "act", { ...blocked, gate }, clients);
     const [number, [sender, witness]] = [++this.#barriers, [1, 2].map((n) => this.#slots[(slot + n) % INSTANCES].control)];
     const barriers = [...clients, this.#slots[slot].control].map((socket) => passed(socket, number));
-    // A node serves the clients of its blocked process, so they show when it has applied the other request.
+    // A node still serves the clients of its blocked process, so the barrier's arrival there shows that it has applied
+    // the other request.
     const arrival = this.mode === "mesh" ? barriers.at(-1) : passed(witness, number);
     let others;
     try {
@@ -149,7 +150,7 @@ export class Deployment {
   }
 
   /**
-   * Takes a turn during an outage. It ends when its effects have reached the two instances that run.
+   * Makes one call during an outage. Resolves when its effects have reached the two instances that run.
    * @param {import("./outage.mjs").Outage} outage @param {number} slot @param {string} name @param {object} request
    */
   async turn({ fault, delays }, slot, name, request) {

@@ -163,7 +163,7 @@ for (const [release, headers] of [["0.1.0", ""], ["0.6.0", "Starling-Node: 1\r\n
   });
 }
 
-test("the worker writes all that a node of 0.7.0 reads to tell it from an older one", async (t) => {
+test("the worker sends every field by which a node of 0.7.0 distinguishes it from an older worker", async (t) => {
   let hello;
   const seqs = [];
   const script = (kind, r, socket) => {

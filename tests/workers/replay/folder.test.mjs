@@ -1,4 +1,4 @@
-// The private folder of an application's history: who gets it, who is refused, and when it is deleted.
+// The private folder of an application's history: which instance gets it, which is refused, and when it is deleted.
 
 import assert from "node:assert/strict";
 import { cpSync, existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
@@ -33,7 +33,7 @@ async function refused({ program }, ...reasons) {
   for (const reason of reasons) assert.match(program.output.trim().split("\n").at(-1), reason);
 }
 
-test("the history outlasts forming a cluster and a stop of all instances, outside the application's folder", async (t) => {
+test("the history survives forming a cluster and a stop of all instances, outside the application's folder", async (t) => {
   const service = serviceOf("node", { cwd: freshFolder(), flags: [...REPLAY, "--config", saved("")] }, { test: t });
   const alone = await service.add({ mode: "keep" });
   await say(alone, "alone");

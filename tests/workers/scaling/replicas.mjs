@@ -32,7 +32,7 @@ export class User {
   disconnects = 0;
   /** The attempts to connect that have failed. */
   failures = 0;
-  /** The `news` between the first and the last one of each replica that it has not received. */
+  /** How many `news` events this user has missed, from the gaps in each replica's numbers. */
   missed = 0;
   socket;
   /** @type {Map<string, number>} */
@@ -143,7 +143,7 @@ export class Users {
 
   /** Makes each of these users send `work` once a second. @param {{ users?: User[], ms?: number }} [load] */
   keepBusy({ users = this.all, ms = WORK_MS } = {}) {
-    // Each user keeps its place within the second, however late a timer is.
+    // Each user sends at a fixed offset within the second, however late a timer is.
     let sent = 0;
     const start = performance.now();
     const sendDue = () => {

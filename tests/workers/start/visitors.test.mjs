@@ -25,7 +25,7 @@ io.on("connection", (socket) => socket.on("me", (reply) => reply(user(socket.req
 const ANN = { authorization: "ann" };
 
 describe("connections to the application", { concurrency: 2 }, () => {
-  test("a stranger gets neither the state nor the errors of another visitor", async (t) => {
+  test("a visitor gets neither the state nor the errors of another", async (t) => {
     const app = await node(t, START, STATEFUL);
     const [ann, stranger] = [caller(app, "127.0.0.2"), caller(app, "127.0.0.2")];
     for (const transport of ["polling", "websocket"]) {

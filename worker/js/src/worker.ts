@@ -6,7 +6,7 @@ import type { Server, Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import { Broadcaster } from "./adapter/broadcaster.js";
 import { Adapters } from "./adapter/install.js";
-import { LastCalls } from "./adapter/last_calls.js";
+import { StopDisconnects } from "./adapter/stop_disconnects.js";
 import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { CLOSE_GRACE_MS, Closer } from "./closing.js";
@@ -126,7 +126,7 @@ export class Worker implements Starling {
       servers.add(io.httpServer);
     });
     const services = { id: this.id, codec, cluster, engine, broadcaster, peers, migration, sessions, report };
-    this.adapters = new Adapters(io, { ...services, lastCalls: new LastCalls(report) }, options);
+    this.adapters = new Adapters(io, { ...services, stopDisconnects: new StopDisconnects(report) }, options);
     this.adapters.watch(({ mode }) => {
       if (mode === "keep") sessions.endRecovery();
     });

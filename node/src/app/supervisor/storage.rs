@@ -1,4 +1,5 @@
-//! Reports where the application's history lies, and refuses a start that would get another's history or lose its own.
+//! Reports where the application's history is stored, and refuses a start that would get another service's history or
+//! lose its own.
 //!
 //! Invariant: only the first port of a start can be refused. The service that then runs may move to any port.
 
@@ -31,7 +32,8 @@ pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
     }
 }
 
-/// Fails if the start would leave the events of an earlier command behind. A peer that serves has them too.
+/// Fails if a changed command would start with an empty history, while the earlier command's folder has events. It
+/// passes if a peer serves, because that peer has the events too.
 pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
     let settings = node.settings();
     let other = settings.config.launch.as_ref().and_then(|launch| launch.store.left_behind.as_ref());

@@ -45,9 +45,9 @@ pub(in crate::server) struct FirstRequest {
     target: String,
     /// The values have one character for each byte.
     headers: Vec<(String, String)>,
-    /// What the client has received in the open packet, and relies on.
+    /// The settings that the client has received in the open packet, and relies on.
     announced: Announced,
-    /// Of the first node's guards.
+    /// What the application's guards have done with the request on the first node.
     findings: Findings,
 }
 
@@ -109,7 +109,7 @@ impl FirstRequest {
         if is_cautious {
             check_repeatable(request, &self.findings)?;
         }
-        // The other instance must load the same session, which shows that both use one store.
+        // If the guards have loaded a session, the other instance must load the same, which proves a shared store.
         let may_rely_on_instance = is_cautious && acceptance.is_some() && !self.findings.session;
         if node.move_policy.is_paused(clock::now()) {
             return Err(RelayCause::Identity);
@@ -165,7 +165,8 @@ impl FirstRequest {
     }
 }
 
-/// A new cookie keeps a session on its node, because it may name state there, and the client gets only one response.
+/// The guards' findings. Fails if the response sets a new cookie, because that may name state on this node, and the
+/// client gets only one response.
 fn findings<B>(request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<Findings, RelayCause> {
     let Some(Acceptance { headers, findings }) = acceptance else { return Ok(Findings::default()) };
     let findings = findings.clone().ok_or(RelayCause::Version)?;

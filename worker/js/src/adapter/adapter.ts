@@ -21,7 +21,7 @@ import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import { isProcessOnly, namesOf } from "../wire/room_names.js";
 import { parseTypedName, roomsMeantBy, targetOf, twinOf, typedNameOf, typeOf } from "../wire/room_types.js";
 import type { Broadcaster } from "./broadcaster.js";
-import type { LastCalls } from "./last_calls.js";
+import type { StopDisconnects } from "./stop_disconnects.js";
 import { LazyPromise } from "./lazy.js";
 import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
@@ -29,7 +29,7 @@ import type { Peers } from "./peers.js";
 import { unwatched } from "./room_reads.js";
 import { flagsOf, spellingsOf } from "./rooms.js";
 
-/** `typed` repeats the names with their types, which a worker of 0.7.0 neither sends nor reads. */
+/** `typed` repeats the room names with their types (number or text). A worker of 0.7.0 neither sends nor reads it. */
 type Query = Target & { typed?: Pick<Target, "rooms" | "except">; roomsOnly?: boolean };
 
 export interface Services {
@@ -40,7 +40,7 @@ export interface Services {
   cluster: Cluster;
   engine: Engine;
   broadcaster: Broadcaster;
-  lastCalls: LastCalls;
+  stopDisconnects: StopDisconnects;
   peers: Peers;
   sessions: Sessions;
 }
@@ -108,7 +108,9 @@ export class StarlingAdapter extends Adapter {
     void unwatched(() => super.addAll(id, rooms));
   }
 
-  /** Records the joins of a JOINED. A name without a type changes nothing for a member of either type. */
+  /**
+   * Records the joins that the node reports in JOINED. An untyped name is skipped if the socket is in 7 or "7" already.
+   */
   joinedAtNode(socket: Socket, names: string[]): void {
     for (const { room, isUntyped } of names.map(parseTypedName)) {
       if (isUntyped && (socket.rooms.has(room) || socket.rooms.has(twinOf(room)))) continue;
@@ -202,8 +204,8 @@ export class StarlingAdapter extends Adapter {
 
   override disconnectSockets(options: BroadcastOptions, close: boolean): void {
     options = this.#scoped(options);
-    const { lastCalls, peers } = this.#services;
-    const isLocal = options.flags?.local || lastCalls.isLocal(options, peers.count > 0);
+    const { stopDisconnects, peers } = this.#services;
+    const isLocal = options.flags?.local || stopDisconnects.isLocal(options, peers.count > 0);
     if (!isLocal) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
     for (const socket of this.select(options)) socket.disconnect(close);
   }
@@ -212,7 +214,7 @@ export class StarlingAdapter extends Adapter {
     options = this.#scoped(options);
     const local: unknown[] = this.select(options);
     if (options.flags?.local) return local;
-    const noteResult = this.#services.lastCalls.beginFetch(options);
+    const noteResult = this.#services.stopDisconnects.beginFetch(options);
     const { namespace, rooms, except } = targetOf(this.nsp.name, options);
     const typed = { rooms: [...options.rooms].map(typedNameOf), except: [...(options.except ?? [])].map(typedNameOf) };
     const remote = await this.#request("fetchSockets", { namespace, rooms, except, typed }, options.flags?.timeout);
@@ -313,10 +315,13 @@ export class StarlingAdapter extends Adapter {
     }
   }
 
-  /** Keeps the operations that other senders make after a join or a leave behind it. The tables do not have it yet. */
+  /**
+   * Keeps the later operations of other senders from overtaking a join or a leave. Call it before updating the tables.
+   */
   #share(link: Link, socket: Socket, change: "join" | "leave", rooms: Room[]): void {
     const has = (room: Room): boolean => unwatched(() => this.sids.get(socket.id)?.has(room) ?? false);
-    // The own node finds a join that waits. The reports of another node can be late, so any leave may be effective.
+    // This process's own node detects a delayed join itself. Another node may have joins that it has not reported yet,
+    // so a leave can have an effect there even if the tables lack the room.
     const isNeeded =
       change === "join"
         ? !link.isToOwnNode && !rooms.every(has)
@@ -350,7 +355,7 @@ export class StarlingAdapter extends Adapter {
   }
 }
 
-/** The entries of the adapter's tables from which a leave of this room removes a socket. */
+/** The rooms in the adapter's tables that a socket leaves with this one: an untyped name stands for both 7 and "7". */
 function keysToLeave(socket: Socket | undefined, room: Room): Room[] {
   return (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : [...spellingsOf([room])];
 }

@@ -71,7 +71,7 @@ export class Adapters {
 
   /** After the stop signal, makes an application without an adapter disconnect only the sockets of this process. */
   watchStop(hasSignal: () => boolean): void {
-    this.#services.lastCalls.applyWhile(() => this.#use.name === null && hasSignal());
+    this.#services.stopDisconnects.applyWhile(() => this.#use.name === null && hasSignal());
   }
 
   workersChanged(added: string[]): void {

@@ -19,7 +19,9 @@ type BindOptions = WorkerOptions & { report: Report };
 
 const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
 
-/** Throws for a check of the application that no handshake can pass through. */
+/**
+ * Throws if the application has a check that the handshakes from a node would bypass. Without `requireGuards`, warns.
+ */
 export function checkGuards(io: Server, stock: unknown, { requireGuards = true, report }: BindOptions): void {
   const guard = io.httpServer ? skippedGuard(io.httpServer) : stock && "the HTTP server in front of io.bind(engine)";
   if (!guard) return;

@@ -1,7 +1,7 @@
 // Passes a handshake through the application's HTTP server, on a connection in memory that has the client's address.
 //
-// Invariant: the client is accepted only if the request has reached the engine, and the engine's acceptance has come
-// back out. The one exception is a redirect with `requireGuards: false`.
+// Invariant: the client is accepted only if the request has reached the engine, and the HTTP server has sent the
+// engine's accepting response. The one exception is a redirect with `requireGuards: false`.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Server } from "node:net";
@@ -79,7 +79,10 @@ export class Replayer {
     return true;
   }
 
-  /** A node accepts the path without its last slash. Under `starling start` the application decides about that. */
+  /**
+   * Whether the URL lacks the path's trailing slash. A node accepts that, but under `starling start` the application
+   * decides.
+   */
   #lacksSlash({ url }: Handshake): boolean {
     return this.#parts.isSupervised && `${url.slice(0, url.indexOf("?"))}/` === this.#path;
   }

@@ -113,8 +113,8 @@ class CarriedTransport implements Transport {
     this.#home.transport.flush();
   }
 
-  endPass(): void {
-    this.#home.transport.endPass();
+  endIteration(): void {
+    this.#home.transport.endIteration();
   }
 
   setPaused(reader: object, isPaused: boolean): void {

@@ -106,7 +106,7 @@ export class Connector {
   replace(link: Link, carried: Connected): void {
     if (this.#stopped.aborted) return carried.transport.destroy();
     void this.#offer(carried);
-    link.giveWay();
+    link.endForReplacement();
   }
 
   async #offer(spare: Connected): Promise<void> {

@@ -1,13 +1,15 @@
-// One link to one node: the turns in which its frames are handled, flow control and requests.
+// One link to one node: the scheduling of its incoming frames, flow control and requests.
 //
-// Invariants: frames are sent and handled in order; the frames of one pass of the event loop leave in one write unless
-// they are many, change rooms or the pass is long; `closed` is called once, after the last frame was handled, and never
-// from within `send`.
+// Invariants: frames are sent and handled in order; the frames of one event-loop iteration leave in one write unless
+// they are many, change rooms or the iteration is long; `closed` is called once, after the last frame was handled, and
+// never from within `send`.
 //
-// A turn is one callback of the event loop, with its ticks and microtasks. It handles the frames of one connection
-// only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before another client's.
+// A "turn" is one callback of the event loop, with its `nextTick` callbacks and microtasks. It handles the frames of
+// one connection only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before
+// another client's handler starts.
 //
-// Behind a backlog the link is still read, so that the worker links to a new node before its clients miss broadcasts.
+// The worker keeps reading while frames are queued, so that it links to a new node before that node's clients miss
+// broadcasts.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { clearImmediate, setImmediate, soon } from "../timers.js";
@@ -18,7 +20,7 @@ import { Carrier } from "./carrier.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
 import { Output } from "./output.js";
-import { endPass, hasTime } from "./pass.js";
+import { endBudget, hasTime } from "./time_budget.js";
 import { Timings } from "./timings.js";
 import type { Transport } from "./transport.js";
 
@@ -27,18 +29,20 @@ export const WINDOW = 1024 * 1024;
 const LENGTH_BYTES = 4;
 /** Stands for a connection of any other link on the same socket. */
 const OTHER_CONN = -1;
-/** The most turns in one pass of the event loop for frames that are left over from the previous one. */
+/** The most turns in one event-loop iteration for frames that are left over from the previous iteration. */
 const TURNS_MAX = 256;
-/** The most writes in one pass that do not wait for its end, so that a loop of joins still shares its writes. */
+/** The most immediate writes in one event-loop iteration, so that a loop of joins still shares its writes. */
 const EARLY_WRITES_MAX = 16;
-/** The link is read behind a backlog until so many bytes have arrived that the credit does not limit. */
+/**
+ * While frames are queued, reading pauses after this many bytes. Client packets do not count: the credit limits them.
+ */
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 
 export interface LinkHandler {
   readonly gate: Gate;
   /** Returns false to get the same frame again in the next turn. */
   frame(link: Link, frame: NodeFrame): boolean;
-  /** A CLUSTER frame has been read, and waits behind other frames. */
+  /** Called when a CLUSTER frame has been read, but must wait behind other frames. */
   listedAhead?(link: Link, nodes: Member[]): void;
   responsivenessChanged(link: Link): void;
   closed(link: Link, reason: StarlingError): void;
@@ -65,16 +69,19 @@ export class Link {
   name: string;
   /** Whether the node is shutting down. */
   draining = false;
-  /** Whether the node takes SEEN, and the types of rooms. One of 0.7.0 does not. */
+  /** Whether the node supports SEEN, and typed room names. A node of 0.7.0 supports neither. */
   takesSeen = false;
   hasTypes = false;
-  /** Whether the node takes RETAIN, and the age of a joining handler. One of 0.7.0 does not. */
+  /** Whether the node supports RETAIN and AWAIT_REPLAY_SINCE. A node of 0.7.0 does not. */
   takesValues = false;
-  /** Whether the node keeps operations behind the removals that have caused them. One of 0.7.0 does not. */
+  /** Whether the node delays an operation until it has applied the removals in its stamp. A node of 0.7.0 does not. */
   ordersRemovals = false;
   /** Whether the node has started this process. */
   isToOwnNode = false;
-  /** Present if another sender could overtake a socket's change of rooms or its disconnect on this link. It must follow each. */
+  /**
+   * Call this after a socket's join, leave or disconnect, so that no other sender's event overtakes that change.
+   * Undefined if the cluster has one node, or this node does not order removals.
+   */
   shareRemoval: ((namespace: string, id: string) => void) | undefined;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
   sendEmit: ((frame: Buffer) => void) | undefined;
@@ -85,7 +92,7 @@ export class Link {
   readonly #handler: LinkHandler;
   readonly #splitter = new Splitter();
   readonly #requests = new Map<number, Responder>();
-  /** The requests whose replies overtake the frames that wait. */
+  /** The requests whose replies are handled at once, ahead of queued frames. */
   readonly #urgent = new Set<number>();
   readonly #onSilent = new Set<() => void>();
   #carrier: Carrier | undefined;
@@ -142,12 +149,12 @@ export class Link {
     return this.#carrier;
   }
 
-  /** Present from WELCOME on. */
+  /** Undefined until the node has sent WELCOME. */
   get timings(): Timings | undefined {
     return this.#timings;
   }
 
-  /** Rises with each frame that changes which sockets or users a room has. */
+  /** Increases with each frame that changes which sockets or users a room has. */
   get changes(): number {
     return this.#changes;
   }
@@ -172,7 +179,7 @@ export class Link {
     return !this.#wasEnded && (this.#wasDismissed || this.#wasReplaced || !this.responsive);
   }
 
-  /** Whether this worker has ended the link for a carried one. */
+  /** Whether this worker has ended the link to replace it with a carried link. */
   get wasReplaced(): boolean {
     return this.#wasReplaced;
   }
@@ -267,7 +274,7 @@ export class Link {
     await this.request(frames.sync(request), request);
   }
 
-  /** As `sync`, but the node's earlier frames may still wait to be handled. */
+  /** As `sync`, but it does not wait until this worker has handled the node's earlier frames. */
   async syncAhead(): Promise<void> {
     if (!this.responsive) return;
     const request = nextRequest();
@@ -313,8 +320,8 @@ export class Link {
     this.whenSilent(() => this.#transport.destroy());
   }
 
-  /** Ends the link at once, because a carried one is ready to continue it. */
-  giveWay(): void {
+  /** Ends the link at once, because a carried link is ready to replace it. */
+  endForReplacement(): void {
     this.#wasReplaced = true;
     this.fail("link_lost", "a link over QUIC replaces it");
   }
@@ -329,15 +336,15 @@ export class Link {
   #schedule(turns = 0): void {
     if (this.#lastTurn && turns === 0) return;
     clearImmediate(this.#lastTurn);
-    // Callbacks that are queued together run in one pass of the event loop, with all ticks and microtasks in between.
+    // Callbacks that are queued together run in one event-loop iteration, with all ticks and microtasks in between.
     for (let turn = 0; turn < turns; turn++) setImmediate(this.#nextTurn);
-    this.#lastTurn = setImmediate(this.#endPass);
+    this.#lastTurn = setImmediate(this.#endIteration);
   }
 
   readonly #nextTurn = (): void => {
     this.#endTurn();
-    Output.beginPass();
-    Output.continuePass();
+    Output.beginIteration();
+    Output.writeDue();
     if (hasTime()) this.#receive();
   };
 
@@ -346,14 +353,14 @@ export class Link {
     this.#turnConn = undefined;
   }
 
-  readonly #endPass = (): void => {
+  readonly #endIteration = (): void => {
     this.#lastTurn = undefined;
     this.#earlyWrites = 0;
     this.#endTurn();
-    this.#transport.endPass();
+    this.#transport.endIteration();
     const waiting = this.#inbox.length - this.#handled;
     const isHeld = waiting > 0 && this.#handler.gate.holds(this, this.#inbox[this.#handled]!);
-    endPass(waiting > 0 && !isHeld);
+    endBudget(waiting > 0 && !isHeld);
     // The reply that opens the gate must be read, so the inbox may never become empty.
     this.#transport.setPaused(this, this.#readAhead > READ_AHEAD_BYTES && !isHeld);
     if (this.#handled > waiting) this.#handled -= this.#inbox.splice(0, this.#handled).length;
@@ -366,7 +373,7 @@ export class Link {
   };
 
   #read(chunk: Buffer): void {
-    Output.beginPass();
+    Output.beginIteration();
     const wasEmpty = this.#inbox.length === 0;
     if (this.isCarried) this.#turnConn = OTHER_CONN;
     let [turns, conn] = [0, this.#turnConn];

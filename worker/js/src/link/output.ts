@@ -26,12 +26,12 @@ export class Output {
   static #isCheckQueued = false;
 
   /** Records the start of an event-loop iteration. Further calls in the same iteration do nothing. */
-  static beginPass(): void {
+  static beginIteration(): void {
     Output.#since ??= performance.now();
   }
 
   /** Writes the frames that are due on all sockets, at most once per write interval. */
-  static continuePass(this: void): void {
+  static writeDue(this: void): void {
     Output.#isCheckQueued = false;
     if (Output.#waiting.size === 0) return;
     const now = performance.now();
@@ -55,13 +55,13 @@ export class Output {
     return this.#batchBytes + this.#socket.writableLength;
   }
 
-  /** Adds a frame for this event-loop iteration, at whose end the caller must call `endPass`. */
+  /** Adds a frame for this event-loop iteration, at whose end the caller must call `endIteration`. */
   push(frame: Buffer): void {
     this.#dueAt = 0;
     this.#add(frame);
     if (Output.#isCheckQueued) return;
     Output.#isCheckQueued = true;
-    soon(Output.continuePass);
+    soon(Output.writeDue);
   }
 
   /** Adds a frame that may wait for `ms`. */
@@ -73,7 +73,7 @@ export class Output {
     this.#add(frame);
   }
 
-  endPass(): void {
+  endIteration(): void {
     Output.#since = undefined;
     this.flush();
   }

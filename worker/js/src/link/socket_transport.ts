@@ -102,8 +102,8 @@ export class SocketTransport implements Transport {
     this.#output.flush();
   }
 
-  endPass(): void {
-    this.#output.endPass();
+  endIteration(): void {
+    this.#output.endIteration();
   }
 
   setPaused(reader: object, isPaused: boolean): void {

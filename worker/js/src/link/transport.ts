@@ -30,10 +30,10 @@ export interface Transport {
   start(listener: TransportListener): void;
   /** Takes the node's interval between pings. Absent if another node watches for its silence. */
   expectPings?(ms: number): void;
-  /** Takes whole frames. They leave after at most `holdMs` or, if that is 0, by the next `endPass`. */
+  /** Takes whole frames. They leave after at most `holdMs` or, if that is 0, by the next `endIteration`. */
   send(frames: Buffer, volatile: boolean, holdMs: number): void;
   flush(): void;
-  endPass(): void;
+  endIteration(): void;
   /** Input stops for as long as any reader has paused it. */
   setPaused(reader: object, isPaused: boolean): void;
   /** Waits at least this long for a silent node. The carrier of a link decides that itself. */

@@ -9,7 +9,10 @@ export const LOCAL = 2;
 export const SUBMIT = 4;
 export const RESUBMIT = 8;
 export const FOR_REPLAY = 16;
-/** The flags that stand for these types of a target. With a further exception, a node of 0.7.0 would replay no event. */
+/**
+ * Flags for the most common values of `Target.types`. Other values travel as an extra entry in `except`, with which a
+ * node of 0.7.0 would not store the event for replay.
+ */
 const TYPE_FLAGS: Record<string, number> = { n: 32, t: 64 };
 /** The flag of `admit` for a session that the cluster holds. */
 export const SESSION = 2;
@@ -18,18 +21,18 @@ export const WITH_HOME = 2;
 /** The flags of `report`. */
 const REPORT_FLAGS = { withdrawn: 0, quiet: 1, busy: 4 };
 const WITH_STATE = 2;
-/** The keys of HELLO that never change. A node of 0.7.0 takes a worker without one of them for an older one. */
+/** The keys of HELLO that never change. If one is missing, a node of 0.7.0 treats the worker as an older version. */
 const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
 /** The field `seq` of BROADCAST and PUBLISH. A node of 0.7.0 appends a token to the event for any other value. */
 const NO_SEQ = 0;
-/** The kind of a stamp. */
+/** The frame kind of a stamp, which lists the operations that a node must apply before the next frames. */
 export const AFTER = 119;
 
 export interface Target {
   namespace: string;
   rooms: readonly string[];
   except: readonly string[];
-  /** Which of the names are numbers, and which are their texts. */
+  /** Encodes which of the room names are numbers and which are text, as 7 and "7" (see room_types.ts). */
   types?: string;
 }
 
@@ -97,13 +100,13 @@ export interface SessionReport {
 
 export interface Publication {
   number: number;
-  /** It has one room or, with `isForReplay`, may have none. */
+  /** Has exactly one room. With `isForReplay` it may have none, which stands for the namespace. */
   target: Target;
   packet: Packet;
   isForReplay: boolean;
 }
 
-/** What the application's guards have made of a handshake. */
+/** A summary of what the application's guards (middleware, `allowRequest`) have added to a handshake's request. */
 export interface Findings {
   digest: string;
   /** A digest for each property of the request. */
@@ -116,7 +119,7 @@ export type Headers = [string, string][];
 
 const w = new Writer();
 
-/** Writes the exceptions of a target, and the flags that follow them in every frame. */
+/** Writes a target's `except` list, and the flags that follow it in every frame. */
 function excepting(writer: Writer, { except, types }: Target, flags: number, hasTypeFlags = true): Writer {
   const flag = types && hasTypeFlags ? TYPE_FLAGS[types] : undefined;
   return writer.strings(types && !flag ? [...except, `\0types ${types}`] : except).u8(flags | (flag ?? 0));
@@ -164,7 +167,7 @@ export const frames = {
     targeted(w.begin(125), target, isValue ? FOR_REPLAY : 0)
       .packet(packet)
       .finish(),
-  /** `AWAIT_REPLAY`, or with the age of the joining handler `AWAIT_REPLAY_SINCE`. */
+  /** `AWAIT_REPLAY`, or `AWAIT_REPLAY_SINCE` if `ageMs` states how long the handler had run before its join. */
   awaitReplay(conn: number, namespace: string, room: string, ageMs = 0) {
     w.begin(ageMs > 0 ? 126 : 122);
     w.u64(conn).str(namespace).str(room).u32(0);
@@ -191,7 +194,7 @@ export const frames = {
   released: (conn: number, kept: boolean) => w.begin(88).u64(conn).u8(Number(kept)).finish(),
   resumed: (conn: number, namespace: string) => w.begin(89).u64(conn).str(namespace).finish(),
   ready: () => w.begin(90).finish(),
-  /** A stamp. The pair of zeros distinguishes it from that of a carrier. */
+  /** A stamp that lists removals. The leading pair of zeros distinguishes it from a stamp that a node has added. */
   after: (removals: readonly Removal[]) => {
     w.begin(AFTER).u32(removals.length + 1);
     w.u64(0).u64(0);

@@ -280,7 +280,7 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
         while link.failure is None and (data := await reader.read(1 << 16)):
             _advance(worker, worker.receive(link, data, pacer.limit))
             if link.inbox and pacer.claim():
-                spawn(_work_off(worker, link, pacer))
+                spawn(_handle_queued(worker, link, pacer))
     except asyncio.CancelledError:
         await _flush_at_exit(worker, link, reader, writer)
         with worker.lock:
@@ -305,10 +305,10 @@ async def _renew_reports(worker: Worker) -> bool:
         return bool(worker.sockets.reports.renewals())
 
 
-async def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:
+async def _handle_queued(worker: Worker, link: Link, pacer: Pacer) -> None:
     for size in pacer.batches(link.inbox):
         asyncio.get_running_loop().call_soon(worker.handler_time.begin)
-        _advance(worker, worker.work_off(link, size))
+        _advance(worker, worker.handle_queued(link, size))
         await asyncio.sleep(0)
 
 

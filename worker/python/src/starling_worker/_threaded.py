@@ -351,11 +351,11 @@ def _read(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None
     while link.failure is None and (data := stream.recv(1 << 16)):
         _advance(worker, worker.receive(link, data, pacer.limit if pacer else math.inf))
         if pacer and link.inbox and pacer.claim():
-            forks.spawn(_work_off, worker, link, pacer)
+            forks.spawn(_handle_queued, worker, link, pacer)
 
 
-def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:
+def _handle_queued(worker: Worker, link: Link, pacer: Pacer) -> None:
     for size in pacer.batches(link.inbox):
         worker.application.server.start_background_task(worker.handler_time.begin)
-        _advance(worker, worker.work_off(link, size))
+        _advance(worker, worker.handle_queued(link, size))
         time.sleep(0)

@@ -228,12 +228,12 @@ class Worker:
         self._signalled = True
 
     def receive(self, link: Link, data: bytes, limit: float = math.inf) -> list[Job]:
-        """The frames after the first `limit` packets of clients wait in the link's inbox."""
+        """Handles data from a node. The frames after the first `limit` client packets wait in the link's inbox."""
         with self.lock:
             return self._receive(link, in_turn(link, link.receive(data), limit)) + self._remove_carried()
 
-    def work_off(self, link: Link, limit: float) -> list[Job]:
-        """Handles so many packets of the link's inbox."""
+    def handle_queued(self, link: Link, limit: float) -> list[Job]:
+        """Handles up to `limit` client packets from the link's inbox."""
         with self.lock:
             return self._receive(link, waiting(link, limit))
 
@@ -314,7 +314,7 @@ class Worker:
             self._dispatcher.keys.keep(is_on)
 
     def load(self) -> tuple[int, int]:
-        """The numbers of its connections and of its keys, on all nodes."""
+        """How many connections and `workers.route_by` keys this worker has, on all nodes."""
         return len(self.sockets.connections), self._dispatcher.keys.count
 
     def stop(self, window: float | None) -> None:
@@ -328,7 +328,7 @@ class Worker:
             self._closing.begin(window, ends_links=True)
 
     def drain(self, window: float, responses: float = math.inf) -> "Future[None]":
-        """As `stop`, but the links stay open, so that the application can emit. Pages have `responses` seconds."""
+        """As `stop`, but the links stay open, so the application can emit. HTTP responses get `responses` seconds."""
         with self.lock:
             self._closing.begin(window, ends_links=False, responses=responses)
             return self._closing.drained

@@ -183,7 +183,7 @@ class Guards:
     def _unchecked(
         self, connection: Connection, request: Json, cause: str, refusal: Response
     ) -> _Step[Accepted | Response]:
-        """The application has an HTTP server, which has not let the handshake through."""
+        """Refuses a handshake that the application's HTTP server has not passed on, unless guards are optional."""
         if self._options.require_guards is None:
             self._notices.count(f"A client is refused, because {cause}")
             return refusal

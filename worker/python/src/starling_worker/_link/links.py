@@ -31,7 +31,7 @@ from .requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 
 log = logging.getLogger("starling_worker")
 
-# A node holds operations behind a stored event for less than this.
+# An upper bound on how long a node delays later operations while it stores an event.
 _HELD_SECONDS = 5
 
 _UNLINKED = (
@@ -237,11 +237,11 @@ class Links:
         return self._position
 
     def share_removal(self, link: Link, namespace: str, sid: str) -> None:
-        """Must follow a leave or a disconnect of an own socket, which another sender's event could overtake.
+        """Keeps other senders' events from overtaking a socket's leave or disconnect. Call it after that change.
 
-        A leave of no rooms changes nothing, but the nodes announce it, and later events wait for it.
+        It sends a bulk leave of no rooms. That changes nothing, but the nodes announce it, so later events wait for it.
         """
-        # The own node applies it before any peer sees its effects, unless it waits behind a stored event.
+        # This process's own node applies the change before any peer sees its effects, unless a stored event delays it.
         may_be_late = not link.is_to_own_node or time.monotonic() - self._published_at < _HELD_SECONDS
         if may_be_late and link.orders_removals and len(self._members) > 1:
             self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
@@ -262,7 +262,7 @@ class Links:
             self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)
 
     def retain(self, to: Target, packet: Packet, is_value: bool) -> None:
-        """For a retained event that is no publish. It becomes the value of its rooms, or else removes theirs."""
+        """Updates the rooms' retained event after a broadcast that was no `PUBLISH`. Without `is_value`, deletes it."""
         if (link := self._choose_submitter()) and link.takes_values:
             link.send(outgoing.retain(to, outgoing.FOR_REPLAY if is_value else 0, packet))
 
@@ -365,7 +365,7 @@ class Links:
         return outgoing.position(self._position)
 
     def _stamp(self) -> bytes:
-        """Makes each node apply the later frames after the removals that this worker can know. Returns that stamp."""
+        """Sends and returns a stamp, so that each node applies later frames only after the known removals."""
         if stamp := self.removals.take_stamp():
             for link in self.share(stamp):
                 link.send(stamp)

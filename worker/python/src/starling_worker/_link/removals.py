@@ -1,6 +1,9 @@
-"""The bulk operations of other senders that the nodes have announced, and the stamps that name them.
+"""Tracks the removals that the nodes have announced: the bulk joins, leaves and disconnects of other senders.
 
-Invariant: a stamp names only what was announced before its operation was issued, so no two stamps wait for each other.
+The worker lists them in a stamp before its next operation, and a node applies that operation only after them.
+
+Invariant: a stamp lists only removals that were announced before its operation was issued, so no two stamps wait for
+each other.
 """
 
 import time
@@ -9,7 +12,7 @@ from typing import NamedTuple
 
 from .._wire import outgoing
 
-# The nodes name a removal for as long.
+# How long a removal is still listed for a new link. The nodes use the same time.
 _NAMED_SECONDS = 600
 _MAX_SENDERS = 1024
 
@@ -47,7 +50,7 @@ class Removals:
         return self._since(stamped) if stamped < self._version else b""
 
     def whole_stamp(self) -> bytes:
-        """The stamp that stands for all earlier ones, for a new link."""
+        """A stamp of all recent removals, which replaces the earlier stamps on a new link."""
         oldest = time.monotonic() - _NAMED_SECONDS
         self._latest = {sender: each for sender, each in self._latest.items() if each.noted_at >= oldest}
         return self._since(0)

@@ -9,7 +9,7 @@ import { type Report, StarlingError } from "../errors.js";
 const MESSAGE =
   "this process has received its stop signal, so it disconnects only its own clients, and not those of other processes";
 
-export class LastCalls {
+export class StopDisconnects {
   /** Whether the process has received its stop signal, and its application has no adapter. */
   #applies = (): boolean => false;
   /** The sockets of other processes that `fetchSockets` has returned for the whole namespace since the signal. */

@@ -20,7 +20,7 @@ export function hasTime(): boolean {
   return now < deadline;
 }
 
-export function endPass(hasLeftFrames: boolean): void {
+export function endBudget(hasLeftFrames: boolean): void {
   if (deadline !== undefined) leftAt = hasLeftFrames ? performance.now() : undefined;
   deadline = undefined;
 }
