@@ -125,15 +125,16 @@ pub(crate) struct Connection {
     close_frames: CloseFrames,
 }
 
-/// What a client does at a close frame. Some stop reading, and stay connected until their ping timeout or for good.
+/// How a client treats a WebSocket close frame. Some clients only stop reading, and stay connected until their ping
+/// timeout or forever.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CloseFrames {
-    /// The handshake is that of a client that handles them.
+    /// The handshake identifies a client that handles close frames.
     Handled,
-    /// The handshake is that of a client that ignores them.
+    /// The handshake identifies a client that ignores close frames.
     Ignored,
-    /// The handshake does not identify the client. The .NET client, which ignores them, opens its WebSocket with
-    /// neither a user agent nor extensions (`is_bare`).
+    /// The handshake does not identify the client. `is_bare` is set if its WebSocket request has neither a user agent
+    /// nor extensions, like that of the .NET client, which ignores close frames.
     Unknown { is_bare: bool },
 }
 
@@ -148,8 +149,9 @@ impl Connection {
         if is_ignored && !reports_bad_input { CloseSignal::HalfClose } else { CloseSignal::Frame(code) }
     }
 
-    /// Records whether the request of the connection's newest WebSocket has neither a user agent nor extensions. That
-    /// counts only under `starling start`, because a stock server's process also ends without a close frame.
+    /// Records whether the connection's newest WebSocket request has neither a user agent nor extensions (`is_bare`),
+    /// which suggests a client that ignores close frames. The hint is used only under `starling start`, to match a
+    /// stock Socket.IO server, whose process also exits without sending close frames.
     pub(crate) fn note_websocket(&mut self, is_bare: bool, config: &NodeConfig) {
         if let CloseFrames::Unknown { is_bare: noted } = &mut self.close_frames {
             *noted = is_bare && config.has_application();

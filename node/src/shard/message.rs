@@ -53,7 +53,7 @@ pub(crate) enum Message {
     Store(StoreMessage),
     Admin(AdminMessage),
     Worker(WorkerMessage),
-    /// Like any input, it makes a shard whose slots sleep check its peers.
+    /// Wakes an idle shard, so that its slots check whether a peer is failing. Any other message has that effect too.
     Wake,
 }
 
@@ -73,7 +73,8 @@ pub(crate) enum HttpMessage {
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
     PostAborted { sid: Sid, why: Option<Cause> },
-    /// Locates the session for a request. The reply waits while the session may move to another node.
+    /// Looks up where an HTTP request for session `sid` must go. The reply may be delayed while the session can still
+    /// move to another node.
     Find { sid: Sid, arrival: Arrival, reply: oneshot::Sender<Destination> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
     WebSocket { sid: Sid, tcp: Tcp, window: Option<Window>, is_bare: bool, rest: Bytes },
@@ -155,7 +156,7 @@ pub(crate) enum StoreMessage {
     Read { read: u64, found: Option<Found> },
     /// One page of the scan of a slot.
     Scanned { scan: u64, scanned: Option<Scanned> },
-    /// Whether the slot's writes have reached the requested stage, in reply to `Output::Confirm`.
+    /// The reply to `Output::Confirm`. `durable` is set if the slot's writes have reached the requested `WriteStage`.
     Confirmed { slot: u16, id: u64, durable: bool },
 }
 
@@ -171,7 +172,7 @@ pub(crate) enum AdminMessage {
     Stored { request: StoredRequest, replies: mpsc::Sender<StoredReply> },
     /// Ends the grace period of the users who have left. The reply counts those who are not offline yet.
     ExpireUsers { reply: oneshot::Sender<usize> },
-    /// Closes up to `count` connections. `motive` is that of an automatic rebalance.
+    /// Closes up to `count` connections. `motive` is set only in an automatic rebalance, and gives its reason.
     Shed { count: usize, reason: CloseReason, motive: Option<Motive>, reply: oneshot::Sender<ShedResult> },
 }
 

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{runtime::clock, state::peer_call::json};
 
-/// The kind of the mesh request.
+/// The name that identifies a query for a room's users among the requests between nodes.
 pub(crate) const KIND: &str = "room-users";
 /// The most users in one page.
 pub(crate) const PAGE_MAX: usize = 1_000;

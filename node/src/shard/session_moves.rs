@@ -18,58 +18,61 @@ use tokio::sync::oneshot;
 
 use crate::{formats::maps::OwnMap, metrics::RelayCause, state::move_policy::MovePolicy};
 
-/// How long the other node may take to repeat a handshake.
+/// How long another node may take to open its own session from the client's handshake, when a session moves there.
 pub(crate) const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long requests are held for the WebSocket, in round trips. A session's first request follows its handshake after
-/// one, and a WebSocket with TLS needs three.
+/// How long a new session's polling requests are held while its WebSocket is expected, in round trips to the client.
+/// The first request arrives one round trip after the handshake, and a WebSocket with TLS needs three.
 const HOLD_ROUND_TRIPS: u32 = 4;
 const HOLD_MIN: Duration = Duration::from_millis(300);
 const HOLD_MAX: Duration = Duration::from_secs(1);
-/// How long the table keeps a handshake, and then the reason why its session stays.
+/// The longest time for which a new session's handshake is kept for a move to another node. Also how long the reason is
+/// kept why a session cannot move.
 const KEEP_FOR: Duration = Duration::from_secs(10);
 /// The most requests that are held for one session: a poll, a POST and an upgrade.
 const HELD_MAX: usize = 3;
-/// The most bytes of handshakes that a shard keeps.
+/// The most bytes of handshake requests that a shard keeps for sessions that may move to another node.
 const HANDSHAKE_BYTES_MAX: usize = 8 << 20;
 
-/// A request for a session.
+/// Describes an HTTP request that has arrived for an existing session.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
     pub(crate) is_upgrade: bool,
-    /// Whether another node has received it.
+    /// Whether another node received the request from the client, and forwarded it here.
     pub(crate) is_forwarded: bool,
 }
 
-/// Where a request must go.
+/// Which session must serve a client's HTTP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     Here,
-    /// To this session on another node.
+    /// The session has moved to another node, where it has this id.
     Moved(Sid),
     Unknown,
 }
 
-/// A session that may move.
+/// A new polling session that may still move to the node that receives its WebSocket.
 #[derive(Debug)]
 pub(crate) struct Movable {
-    /// What the other node needs to open the session again.
+    /// The client's handshake request, from which the other node opens its own session.
     pub(crate) handshake: Bytes,
     /// Whether the client opens its WebSocket without waiting for the replies to its first requests.
     pub(crate) upgrades_at_once: bool,
-    /// Whether the application may have the user in this instance's memory. Behind a balancer with sticky polls, a
-    /// stock server would serve that client here. So the session moves only if polls reach other nodes too.
+    /// Whether the application may keep this client's user in the memory of this instance. That works with stock
+    /// servers behind a load balancer with sticky sessions, so such a session moves only if polls are seen to reach
+    /// other nodes.
     pub(crate) may_rely_on_instance: bool,
-    /// The session must have its final node within this time.
+    /// The time after the handshake within which any move must be complete.
     pub(crate) time_limit: Duration,
 }
 
 #[derive(Debug)]
 enum State {
     Open(Movable),
-    /// Another node is repeating the handshake.
+    /// A move is in progress: another node is opening its own session from the handshake.
     Offered,
     Stays(RelayCause),
-    /// The entry lasts for `idle_max` after each request, because an upgrade can fail and leave the client polling.
+    /// The session is now `to`, on another node. The entry is kept for `idle_max` after each request, because the
+    /// upgrade can fail and leave the client polling with the old id.
     Moved {
         to: Sid,
         idle_max: Duration,
@@ -80,7 +83,7 @@ enum State {
 struct Entry {
     state: State,
     opened: Instant,
-    /// When the state ends.
+    /// When `state` times out.
     deadline: Instant,
     held: Vec<oneshot::Sender<Destination>>,
     has_crossed_poll: bool,
@@ -94,7 +97,7 @@ pub(crate) struct SessionMoves {
 }
 
 impl SessionMoves {
-    /// Adds a new session, or the reason why it cannot move.
+    /// Registers a new session, either as movable to another node or with the reason why it cannot move.
     pub(crate) fn insert(&mut self, sid: Sid, session: Result<Movable, RelayCause>, now: Instant) {
         let (state, lasts) = match session {
             Ok(movable) if self.handshake_bytes + movable.handshake.len() <= HANDSHAKE_BYTES_MAX => {
@@ -110,7 +113,8 @@ impl SessionMoves {
         self.deadlines.insert((now + lasts, sid));
     }
 
-    /// Replies where a request must go, as soon as that is settled. `exists` is set if the shard has the session.
+    /// Sends to `reply` where a request for session `sid` must go. The reply may be held while the session can still
+    /// move to another node. `exists` is set if this shard has the session.
     pub(crate) fn find(
         &mut self,
         (sid, exists): (Sid, bool),
@@ -150,7 +154,8 @@ impl SessionMoves {
         }
     }
 
-    /// Begins a move, and returns the handshake. [`SessionMoves::end_offer`] must follow.
+    /// Begins to move a session to another node, and returns the client's handshake request for that node.
+    /// [`SessionMoves::end_offer`] must follow.
     pub(crate) fn offer(&mut self, sid: Sid, policy: &MovePolicy, now: Instant) -> Result<Bytes, RelayCause> {
         let entry = self.entries.get(&sid).ok_or(RelayCause::Late)?;
         policy.note_upgrade();
@@ -170,8 +175,8 @@ impl SessionMoves {
         }
     }
 
-    /// Ends a move with the session that the other node has `opened`. If the result is `Ok`, that is the client's
-    /// session from now on, and the caller must discard the one on this shard.
+    /// Ends a move. `opened` is the id of the session that the other node has opened, or the reason why it has not. On
+    /// `Ok` the client uses that session from now on, and the caller must discard session `sid`.
     pub(crate) fn end_offer(
         &mut self,
         sid: Sid,
@@ -188,7 +193,7 @@ impl SessionMoves {
         opened.map(drop)
     }
 
-    /// Keeps a session on this shard, because its client must fetch a packet from it.
+    /// Prevents a session from moving to another node, because it has output that its client must fetch here.
     pub(crate) fn note_output(&mut self, sid: Sid, now: Instant) {
         if self.entries.get(&sid).is_some_and(|entry| matches!(entry.state, State::Open(_) | State::Offered)) {
             self.keep(sid, RelayCause::Late, now);
@@ -223,7 +228,7 @@ impl SessionMoves {
         self.change(sid, State::Stays(cause), now + KEEP_FOR);
     }
 
-    /// Sets an entry's state, and releases its requests if that settles their destination.
+    /// Sets a session's state. If the new state decides which node has the session, replies to its held requests.
     fn change(&mut self, sid: Sid, state: State, deadline: Instant) {
         self.set_deadline(sid, deadline);
         let Some(entry) = self.entries.get_mut(&sid) else { return };
@@ -258,7 +263,8 @@ impl State {
 }
 
 impl Entry {
-    /// Whether the balancer may keep this client at the instance that knows its user.
+    /// Whether the session must not move, because the application may keep its user in this instance's memory and the
+    /// load balancer appears to use sticky sessions.
     fn is_pinned(&self, policy: &MovePolicy) -> bool {
         matches!(self.state, State::Open(Movable { may_rely_on_instance: true, .. }))
             && !self.has_crossed_poll
@@ -266,7 +272,7 @@ impl Entry {
     }
 
     fn release(&mut self, found: Destination) {
-        // A request whose client has left has no receiver.
+        // Ignore a failed send, which means that the request's client has disconnected.
         std::mem::take(&mut self.held).into_iter().for_each(|request| _ = request.send(found));
     }
 }

@@ -68,7 +68,7 @@ impl<'a> StoredHistory<'a> {
         Ok(anti_entropy::broadcast(self.0, marks, marks.next(room, clock::wall_ms())).await.unwrap_or_default())
     }
 
-    /// Deletes a room's retained events of these names.
+    /// Deletes a room's retained events (`replay.retain`) that have these event names.
     pub(crate) async fn delete_values(self, room: &RoomKey, names: &[String]) -> Result<(), Refused> {
         for log in names.iter().map(|name| value_log::of(room, name)) {
             self.send(log.slot(), StoredRequest::Delete(log)).await?;
@@ -121,7 +121,8 @@ impl<'a> StoredHistory<'a> {
         Ok(self.send(slot, request).await?)
     }
 
-    /// Sends a request to the shard of a slot. Returns its last successful reply and the number of those.
+    /// Sends a request to the shard that runs `slot`. Returns the last successful reply and the number of successful
+    /// ones.
     async fn send(self, slot: u16, request: StoredRequest) -> Result<(StoredReply, usize), Refusal> {
         let expected = if let StoredRequest::Restore(frames) = &request { frames.len().max(1) } else { 1 };
         let (replies, mut receiver) = mpsc::channel(expected);

@@ -149,7 +149,8 @@ impl<'a> Tracer<'a> {
         let (connection, traced) = (self.clients.get(key)?, self.clients.traced());
         let known =
             traced.cause(key).or_else(|| traced.failed_connect(key).filter(|_| reason == CloseReason::ConnectTimeout));
-        // A client closes or abandons a connection on which the server has left it no socket.
+        // If the client's side ended the connection after the server had disconnected or refused its latest socket,
+        // report the server's reason as the cause.
         let known = known.or_else(|| traced.dismissal(key).filter(|_| causes::is_from_client_side(reason)));
         Some(known.cloned().unwrap_or_else(|| causes::of_close(self.env, connection, reason, worker, now)))
     }

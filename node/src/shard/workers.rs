@@ -8,9 +8,9 @@
 //! |---|---|
 //! | `clients/` | Which worker has each client, with its handshake, its move and its session |
 //! | `delivery/` | Selects the recipients of an event, and writes to them in order |
-//! | `ordering/` | The operations and joins that wait |
+//! | `ordering/` | The workers' operations and the joins that must wait, and what they wait for |
 //! | `state`, `host` | All of that state, and everything else that worker mode may use of its shard |
-//! | `value_writer` | Stores and removes the values of `replay.retain` |
+//! | `value_writer` | Stores and deletes the rooms' retained events (`replay.retain`) |
 //! | `sockets/` | Admission, rooms, late joins and closing |
 //! | `recovery/` | Gives a client that has reconnected its session |
 //! | `moves/` | Moves connections between workers |

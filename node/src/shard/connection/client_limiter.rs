@@ -101,7 +101,7 @@ struct Backlog {
     /// The number of inputs ever queued in this backlog, including those already processed.
     received: u64,
     resume_at: Instant,
-    /// Since when the oldest input has waited for its worker, as opposed to the rate limit.
+    /// When the oldest queued input began to wait for the connection's worker. `None` if only the rate limit delays it.
     held_since: Option<Instant>,
     /// The POST whose reply waits for room in the queue.
     post: Option<oneshot::Sender<PollReply>>,
@@ -201,7 +201,8 @@ impl ClientLimiter {
         }
     }
 
-    /// Records whether the next input waits for its worker. If it does, returns for how long it has waited.
+    /// Records whether the client's next input must wait for its worker (`is_held`). If so, returns how long it has
+    /// waited.
     pub(crate) fn time_held(&mut self, is_held: bool, now: Instant) -> Option<Duration> {
         let Some(backlog) = self.backlog_mut() else { return is_held.then_some(Duration::ZERO) };
         backlog.held_since = is_held.then(|| backlog.held_since.unwrap_or(now));

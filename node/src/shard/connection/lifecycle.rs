@@ -199,8 +199,8 @@ pub(crate) fn end(mut connection: Connection, reason: CloseReason, env: &Env, ro
     }
 }
 
-/// Whether a session's queued input is still processed after it has ended for this reason: the client, its network or
-/// a later malformed packet ended it, or the node did so gracefully.
+/// Whether a session's queued input is still processed after the session has closed for `reason`. That is so if the
+/// client, its network or a malformed packet caused the close, and in a drain or a rebalance.
 pub(crate) fn keeps_input(reason: CloseReason) -> bool {
     use CloseReason::{ClientClose, Draining, ParseError, PingTimeout, Rebalanced, TransportClose, TransportError};
     matches!(reason, ClientClose | TransportClose | TransportError | PingTimeout | ParseError | Draining | Rebalanced)

@@ -31,7 +31,8 @@ pub(crate) struct Traced {
     causes: OwnMap<ConnKey, Cause>,
     /// Why connections are going to reach their connect timeout.
     failed_connects: OwnMap<ConnKey, Cause>,
-    /// For connections whose latest socket the server has disconnected or refused: why their clients will close them.
+    /// Why the server disconnected or refused each connection's latest socket. If the client then closes the
+    /// connection, the trace reports this as the cause.
     dismissals: OwnMap<ConnKey, Cause>,
     requests: OwnMap<ConnKey, Vec<Requested>>,
     probes: OwnMap<ConnKey, Rc<Probe>>,

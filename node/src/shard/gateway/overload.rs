@@ -3,8 +3,8 @@
 //! Invariants:
 //! - Shedding closes the transport and never sends a Socket.IO DISCONNECT, after which stock clients do not reconnect.
 //! - The connections that have been idle longest go first. Those that wait for a reply go last. None is shed twice.
-//! - In an overload the order is arbitrary, because closing idle connections would remove no load. If a rebalance has
-//!   sent this node too many clients, the newest go first, because those have just been moved.
+//! - When workers are overloaded the order is arbitrary, because closing idle connections would remove no load. If a
+//!   rebalance has sent this node too many clients, the newest go first, because those have just been moved.
 //! - WebSockets that this node forwards count as connections. The session's node closes them, behind its last output.
 //! - Memory is relieved in small steps, so that no more connections are closed than necessary.
 
@@ -49,7 +49,7 @@ const BEHIND_MIN: usize = 16 * 1024;
 pub(crate) struct Overload {
     /// The connections to shed, in reverse order: the last is closed first.
     queue: Vec<ConnKey>,
-    /// The reason of the automatic rebalance for which the queue was built.
+    /// The reason for the automatic rebalance that `queue` was built for. `None` for any other shedding.
     motive: Option<Motive>,
     forwarded: Slab<ForwardedWebSocket>,
     /// When connections were last closed to free memory.
@@ -75,7 +75,8 @@ pub(super) struct ShedRound {
 
 impl Overload {
     /// Starts shedding `count` connections, or fewer if the others are busy. `usize::MAX` includes the busy ones.
-    /// An automatic rebalance begins with a count of 0, which chooses the candidates for all its later calls.
+    /// An automatic rebalance (`motive`) first calls this with a `count` of 0, to choose the connections that its later
+    /// calls may close.
     pub(super) fn begin_shedding(
         &mut self,
         count: usize,
@@ -108,7 +109,8 @@ impl Overload {
         while round.shed < round.wanted {
             let key = self.queue.pop()?;
             let Some(connection) = clients.get_mut(key).filter(|connection| !connection.shed) else { continue };
-            // With a growing backlog, a connection may never stop being busy.
+            // Skip busy connections, unless all must close or the workers' backlog is growing. With such a backlog, a
+            // connection may never become idle.
             let spares_busy = round.wanted < usize::MAX && self.motive != Some(Motive::Backlog);
             if spares_busy && (pending.is_waiting(key) || connection.limiter.has_backlog()) {
                 round.busy.push(key);

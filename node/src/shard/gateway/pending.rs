@@ -88,7 +88,7 @@ pub(super) enum Request {
     },
     /// A write of the record of a connected socket's session.
     WriteRecord,
-    /// A read or a write of the log of a retained event.
+    /// A read or write of a room's retained event (`replay.retain`).
     Value(Box<ValueRequest>),
     /// A read or write of the records of this bucket of users.
     Bucket(u8),
@@ -106,7 +106,7 @@ pub(super) struct PendingPublish {
     pub(super) outbound: Option<Box<Outbound>>,
     /// The copy for the webhook, sent if the message gets an offset.
     pub(super) webhook: Option<Box<PublishedMessage>>,
-    /// What a retained event does to its room's value if the publish succeeds.
+    /// For an event in `replay.retain`: the write that replaces or deletes the room's retained event after the publish.
     pub(super) value: Option<Box<Write>>,
 }
 

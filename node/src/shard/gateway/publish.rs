@@ -99,7 +99,8 @@ impl Gateway {
     ) -> Result<Outcome, Refused> {
         self.tally.note_published(Requester::source(socket_ref), u64::from(result.is_ok()));
         self.tally.note_publish_reply(request.started);
-        // After these two errors, the members may or may not have received the event.
+        // After these two errors, the members may or may not have received the event. So the room's retained event is
+        // deleted instead of replaced.
         let is_unknown = matches!(result, Err(Refusal::Timeout | Refusal::Internal));
         if let Some(mut write) = request.value.filter(|_| result.is_ok() || is_unknown) {
             if is_unknown {
@@ -206,8 +207,9 @@ fn is_workers(env: &Env, publish: &Publish) -> bool {
     env.settings.config.workers.enabled && publish.id.starts_with(PUBLISH_ID_PREFIX)
 }
 
-/// The write that stores a retained event of the HTTP API or the Redis bridge, or removes the value if the event
-/// excepts rooms. Digests do not count, because they only keep members of several rooms from receiving it twice.
+/// Builds the write that stores a publish of the HTTP API or the Redis bridge as its room's retained event, if its name
+/// is in `replay.retain`. If the publish excepts rooms, the write deletes the retained event instead. Digests (packed
+/// room lists) do not count as exceptions, because they only prevent duplicates for members of several rooms.
 fn write_of_value(env: &Env, publish: &Publish) -> Result<Option<Box<Write>>, Refused> {
     let log = value_log_of(env, || publish.room.clone(), &publish.payload).filter(|_| !is_workers(env, publish));
     let Some(log) = log else { return Ok(None) };

@@ -260,7 +260,8 @@ impl SlotDriver {
         self.slots.poll_timeout()
     }
 
-    /// Runs the tick that sleeping slots have skipped, so that the next input finds the time and the peers up to date.
+    /// Runs the slots' timers if this shard has skipped a periodic tick while idle, so that the next input is handled
+    /// with the current time and the current liveness of peers.
     pub(super) fn wake(&mut self) {
         if self.slots.skipped_tick().is_some_and(|due| due <= clock::now()) {
             self.run_timers(clock::now());

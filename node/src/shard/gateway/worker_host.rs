@@ -190,13 +190,13 @@ impl Host for Gateway {
 }
 
 impl Gateway {
-    /// Handles the reply to the read of a retained event, or to its write.
+    /// Handles the reply to a read or write of a room's retained event (`replay.retain`).
     pub(super) fn complete_value(&mut self, request: &ValueRequest, answer: &Answer) {
         let history = if let Answer::History(Ok(history)) = answer { Some(history) } else { None };
         match (request, history) {
             (ValueRequest::Read(read), _) => retainer::complete(self, read, history, clock::now()),
             (ValueRequest::Check(log), Some(history)) => value_writer::complete_check(self, log, history, clock::now()),
-            // A failed check is repeated.
+            // Ignore a failed check, because it is repeated later. The outcome of a `Key` write changes nothing.
             (ValueRequest::Check(_), None) | (ValueRequest::Key(_), _) => {}
             (ValueRequest::Write(log), _) => {
                 let result = if let Answer::Published(result) = answer { *result } else { Err(Refusal::Internal) };

@@ -85,7 +85,7 @@ pub(crate) trait SocketHost {
     fn remove_closed_listeners(&mut self, room: &RoomKey, now: Instant);
 }
 
-/// What a [`Node`] may use of its node, from any thread. The shards' `Context` implements it.
+/// The operations behind the public [`Node`] handle, callable from any thread. The shards' `Context` implements them.
 pub(crate) trait NodeHost: Send + Sync {
     fn state(&self) -> &NodeState;
     /// Whether clients can connect to a namespace.

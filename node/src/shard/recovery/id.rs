@@ -1,6 +1,7 @@
 //! A session's private id, and the name of the room that holds its record.
 //!
-//! Invariant: a new name contains a hash of the id, so a reader of the store or of an export cannot recover the session.
+//! Invariant: the room name of a new session contains only a hash of the id, so a reader of the store or of an export
+//! cannot recover the session.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytestring::ByteString;
@@ -22,7 +23,8 @@ impl SessionId {
         SessionId { pid: pid.into(), is_hashed: true }
     }
 
-    /// The ids under which a session may be stored. The second is for one that began on or beside a node up to 0.2.0.
+    /// The two ids under which the session of `pid` may be stored: hashed, and unhashed for a session that began while
+    /// the cluster had a node of version 0.2.0 or older.
     pub(crate) fn candidates(pid: &str) -> [SessionId; 2] {
         [true, false].map(|is_hashed| SessionId { pid: pid.into(), is_hashed })
     }

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Positions, WORKER_ROOMS_MAX, room_hash};
 
-/// The low bits of every key of this module.
+/// The low bits that identify a key in a recovery token as an inherited position or a bookmark.
 const MARK: u64 = 0x5e_ed51;
 const MARK_BITS: u32 = 24;
 
@@ -24,12 +24,14 @@ fn marked(key: u64) -> u64 {
     key >> MARK_BITS << MARK_BITS | MARK
 }
 
-/// Whether a key is that of an inherited position or of a bookmark.
+/// Whether a key in a recovery token belongs to this module: that of a position inherited from an earlier session, or
+/// of a bookmark for the client's last event in a room.
 pub(crate) fn owns(key: u64) -> bool {
     marked(key) == key
 }
 
-/// The first positions of a new session whose client has presented `token`. They leave space for the session's own.
+/// The initial positions of a new session, copied under separate keys from the `token` of the client's previous
+/// session. Their number is limited, to leave space in the token for the new session's own.
 pub(crate) fn inherit(token: &Positions) -> Positions {
     token.iter().take(WORKER_ROOMS_MAX).map(|(key, n)| (marked(key), n)).collect()
 }
@@ -38,7 +40,7 @@ pub(crate) fn bookmark_key(room: &RoomKey) -> u64 {
     marked(room_hash(room, 0))
 }
 
-/// Records that the client has a room's events up to the one at this position.
+/// Records in a session's token that the client has the events of `room` up to the one at `at`.
 pub(crate) fn set_bookmark(positions: &mut Positions, room: &RoomKey, at: Position) {
     positions.forget(bookmark_key(room));
     positions.advance(bookmark_key(room), bookmark(at));
@@ -48,7 +50,8 @@ fn bookmark(at: Position) -> u64 {
     xxh3_64_with_seed(&at.n.to_be_bytes(), at.lineage) >> MARK_BITS
 }
 
-/// The offset of the newest of a room's `frames` that the client had before its present session, or 0.
+/// The offset of the newest of a room's `frames` that the client already has, according to the inherited positions and
+/// bookmarks in its token. Returns 0 if it has none.
 pub(crate) fn last_offset(positions: &Positions, frames: &[Arc<Frame>]) -> u64 {
     let marked_at = frames.first().and_then(|frame| positions.at(bookmark_key(&frame.room)));
     let is_shown = |frame: &&Arc<Frame>| {

@@ -53,7 +53,7 @@ fn a_token_round_trips_and_equal_positions_give_equal_tokens() {
 
 #[test]
 fn a_token_of_format_1_keeps_its_position() {
-    // Release 0.7.0 sent it with message 130 of `lobby`. The format is that of 0.1.0.
+    // Release 0.7.0 sent this token with message 130 of `lobby`. The token format is the same as in 0.1.0.
     let (sent, lineage) = ("AQJjS7Xyk9XAggEYcQ", crate::formats::envelope::lineage("i-2Y9BXXkDQ").unwrap());
     assert_eq!(Positions::from_token(sent).unwrap().at(room_hash(&RoomKey::new("/", "lobby"), lineage)), Some(130));
     assert_eq!(token(&[("lobby", lineage, 130)]), sent);

@@ -68,8 +68,8 @@ impl<'a> Digests<'a> {
     }
 }
 
-/// The one name that excludes all of these rooms. Its first hash is a filler, so that no reader of a stored
-/// message takes the digest for a tag of the mesh.
+/// Packs these rooms into one name for a message's `except` list. Zeros take the place of the first hash, so that the
+/// name is never mistaken for one of the metadata tags that the mesh stores in that list.
 pub(crate) fn digest(rooms: &[ByteString]) -> ByteString {
     let hashes: String = rooms.iter().map(|room| hash(room)).collect();
     format!("{DIGEST_PREFIX}{}{hashes}", "0".repeat(HASH_CHARS)).into()

@@ -1,4 +1,4 @@
-//! Tests of the order in which requests, offers and timeouts can meet.
+//! Tests `SessionMoves` with client requests, moves and timeouts in different orders.
 
 use protocol::{engine::Revision, sid::SidKey};
 

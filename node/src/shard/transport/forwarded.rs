@@ -20,7 +20,7 @@ pub(crate) struct Forwarded {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Intent {
     Serve(ClientRequest),
-    /// The other node has received the client's upgrade, and requests the session.
+    /// The peer has received the client's WebSocket upgrade, and requests that the session move to it.
     Move,
 }
 
@@ -29,12 +29,14 @@ pub(crate) struct ClientRequest {
     pub(crate) what: What,
     /// For an upgrade, the compression window that the client has negotiated.
     pub(crate) window: Option<Window>,
-    /// For an upgrade, whether its request has neither a user agent nor extensions.
+    /// For an upgrade, whether the request has neither a user agent nor extensions, which suggests a client that
+    /// ignores close frames.
     pub(crate) is_bare: bool,
 }
 
 impl Intent {
-    /// Reads the head of a pipe, and returns its session id too. Compression is refused unless this node `compresses`.
+    /// Decodes the header of a stream from another node into that node's intent and the session id. Returns `None` if
+    /// the header is invalid, or is for a compressed WebSocket and `compresses` is false.
     pub(crate) fn decode(head: &[u8], compresses: bool) -> Option<(Intent, &str)> {
         let serve = |what, window, is_bare| Intent::Serve(ClientRequest { what, window, is_bare });
         if let Ok(Errand { what, sid }) = Errand::decode(head) {

@@ -5,11 +5,11 @@
 //! | `peers` | The workers' links, as this shard has seen them begin and end |
 //! | `handshakes` | The handshakes that wait for a worker's decision |
 //! | `connections` | Which worker owns each connection |
-//! | `unseen` | The changes of rooms that a connection's worker has not read yet |
+//! | `unseen` | The joins and leaves that a connection's worker has been sent, and has not confirmed yet |
 //! | `recent_leaves` | The namespaces that clients have just left |
 //! | `returns` | Which sockets belong to a client that has reconnected |
 //! | `resume` | The connections that move between workers |
-//! | `claims` | The connections that wait until their worker alone has their key |
+//! | `claims` | The connections that wait until no other worker has their key of `workers.route_by` |
 //! | `sessions` | The sessions that the cluster holds for the workers' sockets |
 
 pub(super) mod claims;

@@ -4,7 +4,8 @@
 //! connection's own output leaves before that. So before a connection gets output by another route, what its rooms
 //! still hold for it is moved into its own output.
 //!
-//! Invariant: at most one room's log holds undelivered packets of workers for a connection, and its own output is older.
+//! Invariant: at most one room's log holds undelivered worker packets for a connection, and everything in the
+//! connection's own output is older than those packets.
 
 pub(super) mod acks;
 mod backlogs;

@@ -114,7 +114,8 @@ impl<G: Host> Executor<'_, G> {
                 Restorer::new(self.gateway, self.now).handle_verified(&SocketRef { key, namespace, socket }, user);
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
-            // The worker has not read an earlier `JOINED` or `LEFT` for this room, which overrides this join.
+            // Start no replay if the worker has yet to read a `JOINED` or `LEFT` for this room, because that frame
+            // overrides the announced join.
             Action::AwaitReplay { room, .. }
                 if self.gateway.workers().connections.unseen().at_worker(key, &room).is_some() => {}
             Action::AwaitReplay { room, early, handler_age } => {

@@ -67,9 +67,11 @@ pub(crate) trait Host {
     fn submit(&mut self, request: Request, message: Result<Option<Publish>, Refused>, now: Instant);
     /// Reads a page of history. The request gets its reply after this call has returned.
     fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>);
-    /// Reads the log of a value. The reply goes to `retainer` or `value_writer`, after this call has returned.
+    /// Reads the hidden room that stores a retained event (`replay.retain`). The reply goes to `retainer` or
+    /// `value_writer`, after this call has returned.
     fn read_value(&mut self, request: ValueRequest);
-    /// Writes to the log of a value. The reply goes to `value_writer`, after this call has returned.
+    /// Writes to the hidden room that stores a retained event. The reply goes to `value_writer`, after this call has
+    /// returned.
     fn write_value(&mut self, request: ValueRequest, message: Publish, now: Instant);
     /// Counts a session that has become live, and schedules the renewal of its record.
     fn activate_session(&mut self, socket: &SocketRef, now: Instant);

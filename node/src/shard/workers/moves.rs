@@ -2,10 +2,10 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `handover` | Continues the connections whose key was granted |
+//! | `handover` | Continues the connections whose worker has been granted their key of `workers.route_by` |
 //! | `balancer` | Runs a new worker's middleware on connections, and then moves them there |
 //! | `mover` | The steps of a move |
-//! | `audit` | The requests by which nodes compare their keys and gaps |
+//! | `audit` | The requests by which nodes compare their routing keys, and find the operations that they have missed |
 
 pub(crate) mod audit;
 pub(super) mod balancer;

@@ -1,14 +1,14 @@
-//! The operations and joins that wait, and what they wait for.
+//! The workers' operations and the joins that must wait, and what they wait for.
 //!
 //! | Module | State |
 //! |---|---|
 //! | `order` | The operations that wait, for all links |
-//! | `operation` | A command that is scheduled, and what it touches |
+//! | `operation` | A worker's scheduled command, and the connections and rooms that it affects |
 //! | `scheduler` | Defers only those operations of one link that must wait |
 //! | `sequencer` | Merges the order of a history room with that of each worker |
-//! | `join_waits` | The joins that wait for old events or retained values, and the live events that wait behind them |
+//! | `join_waits` | The joins that wait for a replay or for retained events, and the live events withheld meanwhile |
 //! | `newcomers` | The members of rooms whose subscription is not complete |
-//! | `value_writes` | The writes of retained values that are not committed |
+//! | `value_writes` | The uncommitted writes of retained events |
 //! | `storage`, `subscription` | The requests to the owners of rooms |
 
 pub(crate) mod join_waits;

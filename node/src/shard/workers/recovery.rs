@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `restorer` | The steps of a recovery. `shard::recovery_task` runs them |
-//! | `announcer` | Keeps a session from being recovered as it was before a change |
+//! | `announcer` | Notifies other nodes that a session has changed, so that its older state is not recovered |
 //! | `reporting` | The requests between nodes about the workers' reports on sessions |
 //! | `journals` | The requests between nodes about the workers' journals |
 

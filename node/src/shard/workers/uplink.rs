@@ -2,7 +2,7 @@
 //!
 //! The worker decides what a packet means, also if it is out of place. The node only reserves socket ids, keeps its
 //! own tables up to date, and takes the acks that it requested itself. It closes a connection whose DISCONNECT has
-//! waited in vain for the reply to its CONNECT.
+//! timed out waiting for the worker's reply to the preceding CONNECT.
 
 use std::time::Instant;
 
@@ -150,7 +150,9 @@ impl<'a, G: Host> Uplink<'a, G> {
         let Some(owned) = gateway.workers().connections.get(key) else { return };
         let route = peers.routes_by_namespace().then(|| RouteKey::of(namespace.as_bytes()));
         let is_elsewhere = route.is_some_and(|route| peers.is_elsewhere(route, &owned.link));
-        // The connection follows its own key if that has just moved. A lingering worker takes its further namespaces.
+        // Refuse a namespace whose routing key belongs to another worker, unless it is one of the connection's own
+        // keys, which the connection follows when it moves. An old worker that stays to finish its clients also accepts
+        // their further namespaces.
         if is_elsewhere
             && !owned.link.lingers()
             && owned.route.is_some()

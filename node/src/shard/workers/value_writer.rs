@@ -1,7 +1,7 @@
-//! Stores the values of `replay.retain`, and removes those that a newer event has outdated without being stored.
+//! Stores the retained events of `replay.retain`, and deletes a stored one if a newer event could not be stored.
 //!
-//! Invariant: once an event has been delivered, its log gets that event or a removal. If both writes fail, the node
-//! stops sending all earlier values of that name.
+//! Invariant: once an event has been delivered, it is either stored or the earlier event of its room and name is
+//! deleted. If both writes fail, the node stops sending all earlier retained events of that name.
 
 use std::time::Instant;
 
@@ -26,7 +26,8 @@ use crate::{
     worker::values::{self, Stamp, Write, seen::Standing},
 };
 
-/// Adds a write. The request gets its reply when that or a later write to the log has an outcome.
+/// Queues a write of a retained event. `request` gets its reply when this write, or a newer one that replaces it, has
+/// an outcome. At the highest level of memory pressure, the request is refused and the stored event is deleted instead.
 pub(crate) fn push(gateway: &mut impl Host, mut write: Write, mut request: Option<Request>, now: Instant) {
     if !write.is_removal() && gateway.env().context.pressure.level() >= Level::Publishes {
         write.make_removal();
@@ -38,7 +39,8 @@ pub(crate) fn push(gateway: &mut impl Host, mut write: Write, mut request: Optio
     send(gateway, &log, key, now);
 }
 
-/// Writes the idempotency key of a replaced write, and then the log's next write if that is due.
+/// Publishes `key`, the message that stores a replaced write's idempotency key, and then the next queued write to the
+/// hidden room `log` if it is ready.
 fn send(gateway: &mut impl Host, log: &RoomKey, key: Option<Publish>, now: Instant) {
     if let Some(message) = key {
         gateway.write_value(ValueRequest::Key(log.clone()), message, now);
@@ -70,19 +72,20 @@ pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     }
 }
 
-/// Reads a log whose last event may never be stored.
+/// Reads the hidden room `log`, to check whether the last retained event that this node has received for it was stored.
 pub(super) fn check(gateway: &mut impl Host, log: RoomKey) {
     gateway.read_value(ValueRequest::Check(log));
 }
 
-/// Removes the value that a check has found, if that is outdated. The missing event still wins if it arrives later.
+/// Handles the reply to `check`: deletes the stored retained event if this node has received a newer one. The newer
+/// event still wins if its write arrives later.
 pub(crate) fn complete_check(gateway: &mut impl Host, log: &RoomKey, history: &History, now: Instant) {
     let shared = gateway.env().context.workers.values();
     let standing = shared.seen().compare(log, &history.frames, shared.now_us());
     let value = values::newest(&history.frames).filter(|frame| !values::is_removal(frame));
     let (Standing::Behind(last), Some(value)) = (standing, value) else { return shared.seen().note_checked(log) };
     let stamp = Stamp { time_us: Stamp::of(value).time_us.saturating_add(1), ..last };
-    // The check is repeated until it finds the removal.
+    // If the write cannot be queued now, a later check retries: checks repeat until one finds the event deleted.
     if let Some(write) = shared.try_write(log.clone(), stamp, None) {
         push(gateway, write, None, now);
     }

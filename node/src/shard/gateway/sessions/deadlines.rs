@@ -14,12 +14,13 @@ use crate::{
 };
 
 impl Gateway {
-    /// When `socketio.connect_timeout` began for a connection, unless it has joined a namespace.
+    /// When the `socketio.connect_timeout` of a connection started. `None` once its client has joined a namespace.
     pub(crate) fn connecting_since(&self, key: ConnKey) -> Option<Instant> {
         self.clients.get(key)?.connecting_since.as_deref().copied()
     }
 
-    /// Checks each deadline of a connection: to connect, token expiry, delayed input, attachments and the heartbeat.
+    /// Handles a connection's timer by checking all of its deadlines: the connect timeout, token expiry, delayed input,
+    /// missing binary attachments and the heartbeat.
     pub(in crate::shard::gateway) fn handle_connection_timer(&mut self, key: ConnKey, now: Instant) {
         let timeout = self.env.settings.config.socketio.connect_timeout;
         let Some(connection) = self.clients.get_mut(key) else { return };
@@ -40,7 +41,8 @@ impl Gateway {
         }
         let graceful = connection.session.graceful_close_reason();
         connection.session.handle_timeout(now);
-        // A polling session may now wait for its client to fetch the close packet. Notify the worker at once.
+        // If the timeout has ended a graceful close, notify the worker at once, because a polling session may remain
+        // until its client fetches the close packet.
         match graceful.filter(|_| !connection.session.is_closing_gracefully() && !connection.session.is_closed()) {
             Some(reason) => closing::close(self, key, reason, now),
             None => self.drive(key, now),

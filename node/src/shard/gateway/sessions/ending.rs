@@ -73,7 +73,8 @@ impl Gateway {
         }
     }
 
-    /// Sheds up to `count` connections. `motive` is that of an automatic rebalance.
+    /// Closes up to `count` connections so that their clients reconnect. `motive` is set only in an automatic
+    /// rebalance, and gives its reason.
     pub(in crate::shard::gateway) fn shed_some(
         &mut self,
         count: usize,
@@ -84,13 +85,13 @@ impl Gateway {
         let (workers, ping_timeout) = (&self.workers, self.env.settings.session.ping_timeout);
         let may_move = |key| match motive {
             None => true,
-            // It has ended, and only awaits its last poll.
+            // Skip a session that has already ended, and only awaits its last poll.
             Some(_) if workers.is_enabled() && workers.link_of(key).is_none() => false,
-            // It would return to the same process.
+            // Skip a client that `workers.route_by` would send back to the same worker.
             Some(_) if workers.connections.has_route(key) => false,
-            // It would lose its state.
+            // Skip a client of an old worker that stays to finish its clients, because the client would lose its state.
             Some(_) if workers.link_of(key).is_some_and(|link| link.lingers()) => false,
-            // The instance may have other processes, which keep up.
+            // Move only the clients of workers that lag, because the node's other workers may keep up.
             Some(Motive::Backlog) => workers.link_of(key).is_some_and(|it| it.wait().duration(now) > ping_timeout / 2),
             Some(Motive::Wait | Motive::Overshoot | Motive::Uneven) => true,
         };

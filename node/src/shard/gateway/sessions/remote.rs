@@ -1,4 +1,5 @@
-//! The sessions whose WebSocket has reached another node than their handshake. They move, or they are relayed.
+//! Supports sessions whose WebSocket arrives at a different node than their polling handshake did. Either the session
+//! moves to the WebSocket's node, or that node relays the WebSocket.
 
 use std::time::Instant;
 
@@ -21,21 +22,21 @@ impl Gateway {
         self.overload.remove_forwarded(id);
     }
 
-    /// Sheds a session whose WebSocket passes through a node that is draining.
+    /// Closes a session so that its client reconnects, because the node that relays its WebSocket is draining.
     pub(crate) fn shed_forwarded(&mut self, sid: &Sid, now: Instant) {
         if let Some(key) = self.clients.find_session(sid) {
             self.shed(key, CloseReason::Draining, now);
         }
     }
 
-    /// Whether a session is open, and has nothing that its client must fetch.
+    /// Whether a session is open and has no buffered output for its client.
     pub(crate) fn is_idle_session(&self, sid: &Sid) -> bool {
         let connection = self.clients.find_session(sid).and_then(|key| self.clients.get(key));
         connection.is_some_and(|it| !it.session.is_closed() && it.session.buffered_bytes() == 0)
     }
 
-    /// Removes a session that has had no request, because its client has one on another node. The client stays
-    /// connected, so neither the trace nor the counters get a disconnect.
+    /// Removes a session that no request has used, because another node serves its client. The client stays connected,
+    /// so no disconnect is traced or counted.
     pub(crate) fn discard_session(&mut self, sid: &Sid, now: Instant) {
         let Some(key) = self.clients.find_session(sid) else { return };
         let Some(removed) = self.clients.remove(key) else { return };

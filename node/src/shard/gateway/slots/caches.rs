@@ -1,4 +1,5 @@
-//! Keeps the caches and records of a shard's rooms within their shares of the memory budget.
+//! Keeps a shard's message caches, and its records of replay rooms without members, within their shares of the memory
+//! budget.
 
 use std::time::{Duration, Instant};
 
@@ -10,17 +11,18 @@ use crate::{
     shard::context::Context,
 };
 
-/// The pause after a check, as a multiple of its duration, because a check visits every room. `PAUSE_MAX` is short,
-/// because a few caches can fill a small container in that time. Caches grow only while the event loop runs, so no
-/// timer is set.
+/// The pause after a check of the caches' sizes, as a multiple of the time that the check took, because it visits every
+/// room. No timer ends the pause, because caches grow only while the event loop runs.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The longest pause between two checks. It is short, because a few caches can quickly fill a small container.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Caches {
     next_check: Option<Instant>,
-    /// The sizes at the last check. What had no limit then counts as 0.
+    /// The bytes that this shard's caches, room records and indexes used at the last check. A kind of memory that had
+    /// no limit then counts as 0.
     held: Shares,
 }
 

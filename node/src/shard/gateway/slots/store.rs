@@ -3,8 +3,8 @@
 //! Invariants:
 //! - The store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
 //!   deletion, a marker or a confirmation.
-//! - The store never refuses an append; the slots apply backpressure instead. Only a new event of a room with a replay
-//!   is left out, if the store's index has no memory for it.
+//! - The store never refuses an append; the slots apply backpressure instead. The one exception is a new event for
+//!   `replay.events` or `replay.retain`, which is not stored if the store's index has no memory for it.
 //! - Nothing here waits.
 
 mod reads;
@@ -31,8 +31,8 @@ use crate::{
     },
 };
 
-/// Only a frame that is newer than this may be left out of the store. An older one comes from a backfill, a sort or a
-/// backup, and may be the last copy of a message.
+/// When memory is short, only messages younger than this may be left out of the store. An older one is being rewritten
+/// by a backfill, a reordering or a restore, and may be the last copy.
 const NEW_FRAME_MS: u64 = 10_000;
 
 /// A shard's access to the store. Results arrive in the shard's mailbox.
@@ -87,7 +87,8 @@ impl StoreClient {
             return false;
         }
         let (settings, room) = (self.context.settings(), &frame.room);
-        // Always store a retained event of a known room, or new members would get the outdated one.
+        // Always store a retained event if the store has an earlier one of that room and name, because new members
+        // would otherwise get the outdated one.
         let spares_known = storing == Storing::KnownRooms || value_log::parse(room.room()).is_some();
         settings.policy.is_replay_room(room)
             && frame.revision() == 0

@@ -46,7 +46,8 @@ pub(crate) struct Replay {
     pub(crate) trail: Trail,
     /// The client's positions before the events.
     pub(crate) token: Positions,
-    /// When the node received the newest event for a history room whose place in that room's order is unknown.
+    /// When the node received the newest replayed broadcast to a history room whose stored copy was not found, and so
+    /// may be uncommitted. `None` if there is no such broadcast.
     pub(crate) uncommitted_us: Option<u64>,
 }
 
@@ -127,7 +128,8 @@ impl Run<'_> {
             Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
             Effect::Broadcast(_) if frame.is_none_or(|it| self.has_passed(it)) && self.came_unordered(entry) => {}
             Effect::Broadcast(frames) => {
-                // A message to a socket id is not stored.
+                // Note a broadcast whose stored copy is missing. One to the socket's own id is exempt: it is never
+                // stored.
                 if entry.is_marker && frame.is_none() && !entry.rooms.contains(&self.claimed.query.socket) {
                     self.replay.uncommitted_us = self.replay.uncommitted_us.max(Some(entry.time_us));
                 }

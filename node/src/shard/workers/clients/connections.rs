@@ -51,7 +51,7 @@ use crate::{
 
 /// How often the input of a moving connection is looked at. The end of the move releases it at once.
 const MOVING_RETRY: Duration = Duration::from_secs(1);
-/// How long a DISCONNECT waits for the worker's reply to the CONNECT of its namespace.
+/// How long a client's DISCONNECT is held while its worker has not replied to the CONNECT of the same namespace.
 const EARLY_DISCONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// A step that waits until the connection's worker has its keys.
@@ -277,7 +277,7 @@ impl Connections {
         self.keys().filter(move |key| self.belongs_to(*key, link))
     }
 
-    /// Whether a key of `workers.route_by` has chosen the connection's worker.
+    /// Whether the connection's worker was chosen by a routing key (`workers.route_by`).
     pub(crate) fn has_route(&self, key: ConnKey) -> bool {
         self.get(key).is_some_and(|owned| owned.route.is_some())
     }
@@ -286,7 +286,7 @@ impl Connections {
         self.get(key).is_some_and(|owned| owned.link.hello().tolerant)
     }
 
-    /// When to try the connection's next input again, if it has to wait for a worker.
+    /// If the client's next `input` must wait for the connection's worker, returns when to try it again.
     pub(crate) fn delays_input(
         &self,
         key: ConnKey,
@@ -302,8 +302,8 @@ impl Connections {
         {
             return Some(now + MOVING_RETRY);
         }
-        // Hold a DISCONNECT whose CONNECT has no reply yet. A stock server, which has no link to cross, may have
-        // replied by now.
+        // Hold a DISCONNECT until the worker has replied to the CONNECT of its namespace. A stock server might already
+        // have replied, because it has no delay between node and worker.
         let is_early = matches!(input, Input::Packet(Packet::Disconnect { nsp }) if owned.has_reserved(nsp));
         let lacks_credit = !link.has_credit() && !link.has_ended();
         let held = limiter.time_held(is_early || lacks_credit, now)?;
@@ -376,7 +376,8 @@ impl Connections {
         }
     }
 
-    /// Reports either joins or leaves that the socket's worker did not request.
+    /// Notifies a socket's worker of room changes that the worker did not request. `report` must hold only joins or
+    /// only leaves.
     pub(crate) fn notify_rooms(&mut self, socket: &SocketRef, report: Vec<Reported>) {
         let (key, namespace) = (socket.key, &*socket.namespace);
         let owned = self.notified(key).filter(|_| self.is_at_worker(key, namespace));

@@ -29,7 +29,8 @@ struct Handshake {
     verdict: Option<oneshot::Sender<Verdict>>,
     /// The worker has already closed the connection.
     closed: bool,
-    /// Another node has accepted the client, so a refusal does not affect it.
+    /// The handshake is repeated here to move a session that another node has already accepted. So a refusal does not
+    /// affect the client.
     is_repeated: bool,
     saved: Option<Box<Saved>>,
     route: Option<RouteKey>,

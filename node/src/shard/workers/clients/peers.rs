@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// How long after a worker's marker the stored message can still arrive from the room's owner.
+/// How long after a worker's broadcast has arrived on its link the stored copy can still arrive from the room's owner.
 pub(crate) const LATE_MAX: Duration = Duration::from_secs(30);
 /// How long a worker that only other nodes reach may hold a key without a connection that a census finds. It may still
 /// be saving the document, and meanwhile a new connection can join its grant.

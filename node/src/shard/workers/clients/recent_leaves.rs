@@ -12,9 +12,10 @@ use bytestring::ByteString;
 
 use crate::formats::conn_key::ConnKey;
 
-/// How long after a DISCONNECT a packet counts as sent together with it.
+/// How long after a client's DISCONNECT its packets for that namespace count as sent together with it, and are dropped.
 const KEPT_FOR: Duration = Duration::from_secs(1);
-/// The most leaves to remember. Few are needed, because a shard handles the packets of one read without a break.
+/// The most DISCONNECTs that a shard remembers. Few are needed, because it handles the packets of one network read
+/// consecutively.
 const ENTRIES_MAX: usize = 32;
 
 /// The connection, the namespace and the expiry time of each leave, oldest first.

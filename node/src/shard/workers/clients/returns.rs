@@ -15,14 +15,16 @@ use crate::{
     },
 };
 
-/// If a handler begins within this time after a reconnected socket's admission, its joins count as rejoins.
+/// A join counts as a reconnected client's rejoin if the application's handler that makes it began within this time
+/// after the socket's admission.
 const REJOIN_WINDOW: Duration = Duration::from_secs(5);
 /// The longest time for which a worker counts a handler as running.
 const HANDLER_MAX: Duration = Duration::from_secs(10);
-/// How long a new session keeps the positions from the client's previous token: until the rejoins' replays end.
+/// How long a new session keeps the positions from the client's previous recovery token. That is long enough for the
+/// replay of the last possible rejoin to end.
 pub(crate) const INHERITED_FOR: Duration = REJOIN_WINDOW.saturating_add(HANDLER_MAX).saturating_add(Replay::WAIT_MAX);
 
-/// How much of a replay a join needs.
+/// Which of a room's old events a joining socket must be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     All,
@@ -34,9 +36,11 @@ pub(crate) enum Need {
 
 #[derive(PartialEq, Eq)]
 enum State {
-    /// The application uses the field `pid` of `auth` itself, so the node cannot give the client a pid.
+    /// The application uses `auth.pid` for its own purpose, so the node cannot give the client a `pid` (private session
+    /// id).
     OwnPid,
-    /// The socket awaits its admission. Holds the positions for its new session, if the client had a session before.
+    /// The socket awaits its worker's admission. Holds the positions that its new session inherits, if the client's
+    /// previous session left any that this node can read.
     Entering(Option<Positions>),
     Admitted {
         at: Instant,
@@ -44,12 +48,13 @@ enum State {
     },
 }
 
-/// The sockets whose CONNECT had a `pid`, by id.
+/// The state of each of a connection's sockets whose CONNECT had `auth.pid`, by socket id.
 #[derive(Default)]
 pub(crate) struct Returns(ThinVec<(ByteString, State)>);
 
 impl Returns {
-    /// Records the CONNECT of the last of the connection's `reserved` sockets.
+    /// Records what the `pid` and `auth` of a CONNECT show about the client's previous session. The CONNECT's socket is
+    /// the last in `reserved`, the connection's sockets that await admission.
     pub(crate) fn note_connect(&mut self, reserved: &[SocketRef], pid: &Presented, auth: Option<&str>, now: Instant) {
         self.0.retain(|(id, state)| state.is_recent(now) || reserved.iter().any(|socket| socket.socket == *id));
         let state = match pid {
@@ -59,8 +64,8 @@ impl Returns {
                 Some(RecoveryIntent::Recover { token: Some(token), .. }) => {
                     State::Entering(Positions::from_token(&token).map(|token| shown::inherit(&token)))
                 }
-                // Without a token the client has received no event, unless the pid is a worker's: a node cannot read
-                // those tokens.
+                // A client without a recovery token has received no event. The exception is a `pid` that a worker has
+                // issued, because a node cannot read the tokens of those sessions.
                 Some(RecoveryIntent::Recover { pid, token: None }) => {
                     State::Entering((!is_workers_pid(&pid)).then(Positions::default))
                 }
@@ -75,7 +80,8 @@ impl Returns {
         self.state(socket) != Some(&State::OwnPid)
     }
 
-    /// Records the admission of a new socket. Returns the positions that its session inherits, if it has one.
+    /// Records the admission of a new socket. If it `has_session`, returns the positions that this session inherits
+    /// from the client's previous recovery token.
     pub(crate) fn admit(&mut self, socket: &SocketRef, has_session: bool, now: Instant) -> Option<Positions> {
         let (_, state) = self.0.iter_mut().find(|(id, _)| *id == socket.socket)?;
         let State::Entering(positions) = state else { return None };
@@ -84,7 +90,8 @@ impl Returns {
         positions
     }
 
-    /// How much of a replay a join needs, if the handler that joins `began` at this time.
+    /// Which of a room's old events the socket needs at a join. `began` is the start time of the application's handler
+    /// that makes the join.
     pub(crate) fn need(&self, socket: &SocketRef, began: Instant) -> Need {
         match self.state(socket) {
             Some(State::Admitted { at, need }) if began < *at + REJOIN_WINDOW => *need,
@@ -92,7 +99,7 @@ impl Returns {
         }
     }
 
-    /// Whether a replay may still need the positions that the socket's session has inherited.
+    /// Whether a replay may still need the positions that the socket has inherited from its client's previous session.
     pub(crate) fn needs_inherited(&self, socket: &SocketRef, now: Instant) -> bool {
         self.state(socket).is_some_and(|state| state.is_recent(now))
     }

@@ -1,4 +1,4 @@
-//! The sessions that the cluster holds for the workers' sockets.
+//! The recoverable sessions (connection state recovery) that the cluster holds for the workers' sockets.
 //!
 //! They use the records, claims, tokens and fan-out of built-in rooms. In addition, a record has a `Trail`: the
 //! session's positions in the workers' operations, which the nodes' journals hold.
@@ -44,7 +44,7 @@ use crate::{
     worker::room_index::Wildcard,
 };
 
-/// How to end an attempt that has failed.
+/// How to end a failed attempt to recover a session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     /// False if the workers may still hold the session.
@@ -52,39 +52,41 @@ pub(crate) struct Failure {
     pub(crate) last_record: Kind,
 }
 
-/// What to do when the middleware refuses a CONNECT.
+/// What to do when the application's middleware refuses a CONNECT.
 #[derive(Debug)]
 pub(crate) enum Refusal {
     /// Pass the refusal to the client.
     Forward,
-    /// The middleware has just accepted the same CONNECT, whose ticket may be valid only once. Close the connection,
-    /// and end the session of this attempt: without it, the client's next CONNECT is checked only once.
+    /// The middleware has just accepted the same CONNECT during a recovery, so its credentials may be single-use. Close
+    /// the connection, and end the session that this socket was recovering. The client's next CONNECT then finds no
+    /// session, and passes through the middleware only once.
     Reconnect(Option<SocketRef>),
 }
 
-/// An attempt that waits until this shard has applied the workers' operations up to `positions`.
+/// A session recovery that waits until this shard has applied the workers' operations up to `positions`.
 pub(crate) struct Waiter {
     pub(crate) socket: SocketRef,
     pub(crate) positions: Positions,
     pub(crate) done: oneshot::Sender<()>,
-    /// Makes every operation wake the shard.
+    /// Subscribes this shard to all operations of the workers, so that each one wakes it.
     pub(crate) _wildcard: Wildcard,
 }
 
-/// A shard's state for the workers' sessions.
+/// A shard's state for connection state recovery of the workers' sockets.
 #[derive(Default)]
 pub(crate) struct Sessions {
     pub(crate) received: Received,
     pub(crate) attempts: Attempts,
     pub(crate) connects: Connects,
     pub(crate) announcements: Announcements,
-    /// The sockets whose records have changed in this iteration of the event loop.
+    /// The sockets whose session records have changed in this iteration of the event loop, and must still be written.
     unwritten: Vec<SocketRef>,
     waiters: Vec<Waiter>,
 }
 
 impl Sessions {
-    /// The state of a shard whose node has applied the workers' operations up to `positions` in its previous process.
+    /// The initial state after a restart of the node, whose previous process had applied the workers' operations up to
+    /// `positions`.
     pub(crate) fn after(positions: &Positions, now: Instant) -> Sessions {
         let mut sessions = Sessions::default();
         for (source, position) in positions.iter() {
@@ -94,7 +96,7 @@ impl Sessions {
         sessions
     }
 
-    /// Begins an attempt. Returns false if the client has requested too many sessions that do not exist.
+    /// Begins an attempt to recover a session. Returns false if the client has requested too many that do not exist.
     pub(crate) fn begin(&mut self, claimant: &Claimant, connect: &Encoded) -> bool {
         let may_begin = self.connects.may_look_up(claimant.socket.key);
         if may_begin {
@@ -107,8 +109,8 @@ impl Sessions {
         self.waiters.push(waiter);
     }
 
-    /// Continues the attempts for which this shard has applied the workers' operations. `applied` returns how far it has
-    /// applied those on an attempt's rooms, given how far it has received them.
+    /// Wakes the recoveries for which this shard has now applied enough of the workers' operations. `applied` maps the
+    /// positions that the shard has received to those that it has applied in one recovery's rooms.
     pub(crate) fn wake_caught_up(&mut self, applied: impl Fn(&Positions, &Attempt) -> Positions) {
         for waiter in std::mem::take(&mut self.waiters) {
             self.received.refresh();

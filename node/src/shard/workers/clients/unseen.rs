@@ -4,7 +4,8 @@
 //! leaves that it has sent meanwhile, although those reach the node later. The node follows the worker's order, which
 //! is also that of a stock server, so both end with the same rooms.
 //!
-//! Invariant: each report is on its way to the worker, or its `SEEN` is on the way back. So the link's bounds apply.
+//! Invariant: each report is on its way to the worker, or its `SEEN` is on the way back. So the limits of the link's
+//! queues also bound this table.
 
 use std::collections::VecDeque;
 
@@ -18,11 +19,11 @@ use crate::{
     worker::room_types::{Member, Step},
 };
 
-/// One room of a report.
+/// A join or leave of one room, which the node reports to a socket's worker in a `JOINED` or `LEFT` frame.
 pub(crate) struct Reported {
     pub(crate) room: RoomKey,
     pub(crate) step: Step,
-    /// The membership in the worker's tables once it has read all earlier reports.
+    /// The socket's membership in `room` as the worker will have it just before it applies this change.
     pub(crate) before: Member,
 }
 
@@ -33,12 +34,12 @@ struct Room {
 
 #[derive(Default)]
 struct Reports {
-    /// The rooms of each report, oldest first.
+    /// The rooms of each unconfirmed `JOINED` or `LEFT` frame, oldest frame first.
     order: VecDeque<Vec<RoomKey>>,
     rooms: HashMap<RoomKey, Room>,
 }
 
-/// The unconfirmed reports of a shard's connections.
+/// For each connection of a shard, the `JOINED` and `LEFT` frames that its worker has not confirmed with `SEEN`.
 #[derive(Default)]
 pub(crate) struct Unseen(OwnMap<ConnKey, Reports>);
 
@@ -51,7 +52,7 @@ impl Unseen {
         }
     }
 
-    /// Handles a `SEEN`.
+    /// Handles a worker's `SEEN`, which confirms the connection's oldest unconfirmed `JOINED` or `LEFT` frame.
     pub(crate) fn confirm(&mut self, key: ConnKey) {
         let Some(Reports { order, rooms }) = self.0.get_mut(&key) else { return };
         for name in order.pop_front().unwrap_or_default() {
@@ -74,18 +75,19 @@ impl Unseen {
         self.0.keys().copied()
     }
 
-    /// The rooms of the report that the next `SEEN` confirms.
+    /// The rooms of the connection's oldest unconfirmed `JOINED` or `LEFT` frame, which the next `SEEN` confirms.
     pub(crate) fn oldest(&self, key: ConnKey) -> &[RoomKey] {
         self.0.get(&key).and_then(|reports| reports.order.front()).map_or(&[], Vec::as_slice)
     }
 
-    /// The membership in the worker's tables, if the room has an unconfirmed report.
+    /// The connection's membership in `room` as its worker has it. `None` unless a `JOINED` or `LEFT` frame for that
+    /// room is unconfirmed.
     pub(crate) fn at_worker(&self, key: ConnKey, room: &RoomKey) -> Option<Member> {
         Some(self.0.get(&key)?.rooms.get(room)?.at_worker)
     }
 
-    /// Orders a join or leave of the worker before the room's unconfirmed reports. Returns the membership after all of
-    /// them, or `None` if the room has no such report.
+    /// Applies a worker's own join or leave before the room's unconfirmed `JOINED` and `LEFT` frames, as the worker
+    /// does. Returns the membership after all of them, or `None` if the room has no such frame.
     pub(crate) fn precede(&mut self, key: ConnKey, room: &RoomKey, step: Step) -> Option<Member> {
         let Room { at_worker, steps } = self.0.get_mut(&key)?.rooms.get_mut(room)?;
         *at_worker = at_worker.after(step);

@@ -30,7 +30,7 @@ pub(crate) fn room_keys(namespace: &str, names: &[ByteString]) -> Vec<RoomKey> {
     names.iter().map(|name| room_key(namespace, name)).collect()
 }
 
-/// The rooms whose members a target includes.
+/// The rooms that a broadcast's `target` addresses. If it names none, that is the room of the whole namespace.
 pub(crate) fn audience(target: &Target) -> Vec<RoomKey> {
     if target.rooms.is_empty() {
         return vec![RoomKey::new(&target.namespace, EVERYONE)];
@@ -47,7 +47,7 @@ pub(crate) struct Selector<'a> {
 }
 
 impl<'a> Selector<'a> {
-    /// The connection of the socket that is in this room because the room's name is its id.
+    /// The connection of the socket whose id is this room's name, unless that socket has left the room.
     pub(crate) fn namesake(self, room: &RoomKey) -> Option<ConnKey> {
         let key = self.clients.connection_of_socket(room.room())?;
         let socket = self.clients.get(key)?.socket(room.namespace())?;
@@ -60,8 +60,8 @@ impl<'a> Selector<'a> {
         self.namesake(room).into_iter().chain(joined.into_iter().flat_map(|room| room.members().copied()))
     }
 
-    /// The ids of the members whose sessions have a worker's operations up to this position, as after a recovery from
-    /// another node's journal.
+    /// The socket ids of the room's members whose sessions have already reached `position` in the operations of the
+    /// worker `source`. That happens after a recovery from the journal of a node that is further ahead.
     pub(crate) fn recovered_past(self, room: &RoomKey, (source, position): (u64, u64)) -> Vec<ByteString> {
         let sockets = self.members(room).filter_map(|key| self.clients.get(key)?.socket(room.namespace()));
         let past =
@@ -69,12 +69,14 @@ impl<'a> Selector<'a> {
         past.map(|socket| socket.id.clone()).collect()
     }
 
-    /// The members of a room that an operation of this type does not concern.
+    /// The hidden room of the members that an operation on the room `name` skips, because they joined that name only as
+    /// a string while `kind` is a number, or vice versa.
     fn foreign(self, namespace: &str, name: &str, kind: Option<RoomType>) -> Option<&'a Room> {
         self.rooms.get(self.rooms.find(&RoomKey::new(namespace, &kind?.foreign_mark(name)))?)
     }
 
-    /// The members of the rooms in one list of a target.
+    /// The members of the rooms `names`, which are either the included or the excepted rooms of `target`, as `part`
+    /// shows.
     fn named(self, target: &'a Target, part: Part, names: &'a [ByteString]) -> impl Iterator<Item = ConnKey> {
         target.types.of(part, names).flat_map(move |(name, kind)| {
             let foreign = self.foreign(&target.namespace, name, kind);
@@ -85,8 +87,8 @@ impl<'a> Selector<'a> {
         })
     }
 
-    /// The members of a target's excepted rooms. If the target is the single room 7, also those that are only in "7",
-    /// and the reverse.
+    /// The members of a target's excepted rooms. If the target is a single room with a numeric name such as 7, the
+    /// result also has the sockets that joined only the string "7", and vice versa.
     pub(crate) fn excluded(self, target: &Target) -> Keys {
         let only = target.types.of(Part::Rooms, &target.rooms).next().filter(|_| target.rooms.len() == 1);
         let foreign = only.and_then(|(name, kind)| self.foreign(&target.namespace, name, kind));
@@ -95,7 +97,8 @@ impl<'a> Selector<'a> {
         excluded
     }
 
-    /// The connections that a target of the worker `sender` selects.
+    /// The connections that a broadcast or bulk operation with this `target` selects. `sender` is the link of the
+    /// worker that issued it, which matters for a `local` target.
     pub(crate) fn select(self, target: &Target, sender: LinkId) -> Keys {
         let excluded = self.excluded(target);
         let is_selected =

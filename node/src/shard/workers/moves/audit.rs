@@ -48,13 +48,15 @@ enum Request {
     External { undelivered: Addressees },
     /// The reply has the node's time in microseconds, and each [`Head`].
     Heads,
-    /// The reply is the cluster's time for the stamps of values.
+    /// Requests the peer's reading of the cluster-wide clock that orders retained events, in microseconds.
     Time,
     /// The reply is an [`Extract`], or null.
     Tail { sender: String, reached: u64 },
-    /// The reply is a [`Stamp`] with the last removal of each sender.
+    /// Requests the position of the last bulk join, leave or disconnect that the peer knows of each worker or emitter.
+    /// The reply is a [`Stamp`]: a list of their ids, each with that position.
     LastRemovals,
-    /// The reply has the [`Missed`] removals, or is null.
+    /// Requests the bulk joins, leaves and disconnects that the worker or emitter `sender` issued after position
+    /// `after`. The reply is a [`Missed`], or null if the peer keeps no recent operations of that sender.
     Removals { sender: String, after: u64 },
 }
 
@@ -97,7 +99,8 @@ pub(crate) async fn heads(context: &Context, node: NodeId) -> Result<Vec<Head>, 
     let sent_us = clock::wall_us();
     let (peer_us, heads) = context.peer_call(KIND, &json(&Request::Heads), TIMEOUT).query(node).await?;
     context.workers.clocks().note(node, peer_us, sent_us..clock::wall_us());
-    // A node of 0.7.0 refuses the request.
+    // Also synchronize the clock that orders retained events. Ignore a failure, because version 0.7.0 refuses this
+    // request.
     if !context.settings().config.replay.retain.is_empty()
         && let Ok(time_us) = context.peer_call(KIND, &json(&Request::Time), TIMEOUT).query(node).await
     {
@@ -112,16 +115,18 @@ pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reach
     context.peer_call(KIND, &json(&request), TAIL_TIMEOUT).query(node).await.ok()?
 }
 
-/// Requests the last removal of each sender from all peers. Returns `None` if none has replied.
+/// Requests from all live peers the position of the last bulk join, leave or disconnect of each worker or emitter.
+/// Returns `None` if no peer has replied.
 pub(crate) async fn last_removals(context: &Context) -> Option<Stamp> {
     let call = context.peer_call(KIND, &json(&Request::LastRemovals), TIMEOUT / 2);
     let replies = join_all(context.live_peers().into_iter().map(|node| call.query::<Stamp>(node))).await;
-    // A node of 0.7.0 refuses the request.
+    // A refusal counts as a reply, because nodes of version 0.7.0 do not know this request.
     let has_replied = |reply: &Result<_, _>| matches!(reply, Ok(_) | Err(RequestError::Refused));
     replies.iter().any(has_replied).then(|| replies.into_iter().flatten().flatten().collect())
 }
 
-/// Requests a sender's removals after a position. The reply is `None` if the peer does not know that sender.
+/// Requests from `node` the bulk joins, leaves and disconnects that the worker or emitter `sender` issued after
+/// position `after`. The reply is `None` if that node keeps no recent operations of the sender.
 pub(crate) async fn removals(
     context: &Context,
     node: NodeId,

@@ -1,10 +1,10 @@
 //! The joins that wait for their room's stored events: those of `replay.events`, of `replay.retain`, or both.
 //!
-//! A connection has at most one wait in a room. `replays` and `values` each keep their part of a wait, and the reads
-//! that serve it.
+//! A *wait* is the state of one such join, and a connection has at most one in a room. Its two parts, and the reads
+//! that serve them, are in `replays` (for `replay.events`) and `values` (for `replay.retain`).
 //!
 //! Invariants:
-//! - A wait is due only after the handlers that were running at its join have finished.
+//! - A wait is *due* (its events may be sent) only after the handlers that were running at its join have finished.
 //! - A wait leaves the table when both of its parts have ended.
 
 pub(crate) mod replays;
@@ -30,19 +30,20 @@ use crate::{
 /// that shows the events.
 const PAGE_DELAY: Duration = Duration::from_millis(250);
 
-/// One connection's wait in one room.
+/// The state of one connection that awaits a room's stored events after a join: a replay, retained events, or both.
 struct Wait {
-    /// `None` from the worker's `AWAIT_REPLAY` until the join that follows it.
+    /// The joined socket. `None` from the worker's `AWAIT_REPLAY` frame until the join that this frame announces.
     socket: Option<SocketRef>,
     began: Instant,
-    /// How long the joining handler had run by then.
+    /// How long the application's handler that makes the join had already run at `began`.
     handler_age: Duration,
     /// When the stored events may be sent. `None` while the socket's handlers run.
     due: Option<Instant>,
     replay: Option<PendingReplay>,
-    /// The values that the socket still lacks. Absent if it waits for none.
+    /// The names in `replay.retain` whose latest event the socket still lacks. `None` if it awaits no retained events.
     lacking: Option<Names>,
-    /// The values that have been read or sent live. They stay until the connection has those of all its rooms.
+    /// The retained events that have been read for this join, or sent live since. They are kept until the connection
+    /// has those of all its rooms, so that they can be sent in order.
     found: Vec<Found>,
 }
 
@@ -59,7 +60,7 @@ struct Room {
     values: RoomValues,
 }
 
-/// The waits of one shard.
+/// The joins on one shard that await their room's stored events (`replay.events` or `replay.retain`).
 #[derive(Default)]
 pub(crate) struct JoinWaits {
     rooms: HashMap<RoomKey, Room>,
@@ -77,8 +78,8 @@ impl JoinWaits {
         self.by_connection.get(&key).cloned().unwrap_or_default()
     }
 
-    /// Begins the wait of a join that a worker has announced, in place of an earlier one. It begins with a replay, so
-    /// that the room's events can be withheld until the join shows what the socket needs.
+    /// Registers a join that a worker has announced, replacing any earlier one of that connection and room. It starts
+    /// with a pending replay, so that the room's events can be withheld until the join shows what the socket needs.
     pub(crate) fn begin(&mut self, room: &RoomKey, key: ConnKey, handler_age: Duration, now: Instant) {
         self.take_replay(room, key);
         self.end_values(room, key);
@@ -90,12 +91,13 @@ impl JoinWaits {
         self.by_connection.entry(key).or_default().push(room.clone());
     }
 
-    /// The start time of the handler that has made a connection's join.
+    /// The start time of the application's handler that made the connection's pending join of `room`.
     pub(crate) fn handler_began(&self, room: &RoomKey, key: ConnKey) -> Option<Instant> {
         self.get(room, key).and_then(|wait| wait.began.checked_sub(wait.handler_age))
     }
 
-    /// Records that the handlers which were running at a connection's joins have finished.
+    /// Records that the application's handlers which were running at a connection's joins have finished. The rooms'
+    /// stored events may be sent `PAGE_DELAY` later.
     pub(crate) fn note_settled(&mut self, key: ConnKey, now: Instant) {
         for room in self.by_connection.get(&key).into_iter().flatten() {
             if let Some(wait) = self.rooms.get_mut(room).and_then(|room| room.waits.get_mut(&key)) {
@@ -116,7 +118,7 @@ impl JoinWaits {
         self.rooms.iter().flat_map(|(name, room)| room.waits.iter().map(move |(key, wait)| (name, *key, wait)))
     }
 
-    /// Removes a wait that needs neither a replay nor values any more. Must follow the end of either.
+    /// Removes a join that awaits neither a replay nor retained events any more. Call this whenever either has ended.
     fn remove_if_ended(&mut self, name: &RoomKey, key: ConnKey) {
         let Some(room) = self.rooms.get_mut(name) else { return };
         if room.waits.get(&key).is_none_or(|wait| wait.replay.is_some() || wait.lacking.is_some()) {

@@ -172,7 +172,8 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         }
         Action::Membership { namespace, change } => typed_keys(namespace, change.rooms()).collect(),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
-        // A `SEEN` changes which sockets the worker's bulk operations on these rooms select.
+        // A `SEEN` confirms a join or leave of these rooms, and so changes which sockets the worker's bulk operations
+        // on them select.
         Action::Seen => connections.unseen().oldest(key).to_vec(),
         Action::Write { .. }
         | Action::AwaitReplay { .. }

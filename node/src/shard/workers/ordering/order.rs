@@ -111,7 +111,7 @@ impl Order {
         self.queues.values().filter(|queue| !queue.scheduler.is_empty())
     }
 
-    /// The joins that wait on all links but `own`, each with its connection and its rooms.
+    /// The joins that are still queued on all worker links except `own`, each with its connection and its rooms.
     pub(crate) fn waiting_joins(&self, own: LinkId) -> impl Iterator<Item = (ConnKey, &[RoomKey])> {
         let others = self.queues.values().filter(move |queue| queue.link.id() != own);
         others.flat_map(|queue| queue.scheduler.waiting_changes()).filter_map(|(operation, footprint)| {
@@ -216,8 +216,9 @@ impl Order {
         self.is_stale = true;
     }
 
-    /// Ends one wait if workers wait for each other, and returns whether it did. A marker in a room that
-    /// `is_probed` waits for a read instead.
+    /// Breaks a deadlock in which workers' broadcasts to history rooms wait for each other, by letting one proceed.
+    /// Returns whether it did. Ignores the rooms that `is_probed` accepts, because their broadcasts wait for a history
+    /// read instead.
     pub(crate) fn break_cycle(&mut self, is_probed: impl Fn(&RoomKey) -> bool, now: Instant) -> bool {
         let oldest_marker = |(link, queue): (&LinkId, &Queue)| {
             let Step::Shared(Shared::Marker(publish)) = &queue.scheduler.oldest()?.step else { return None };

@@ -146,7 +146,7 @@ impl<T> Scheduler<T> {
             .chain(self.unexamined.iter().map(|(operation, _)| operation))
     }
 
-    /// The waiting operations, if any of them changes a room.
+    /// All waiting operations if any of them changes a room's members, and otherwise none.
     pub(super) fn waiting_changes(&self) -> impl Iterator<Item = &(T, Footprint)> {
         self.waiting.iter().take_while(|_| !self.blocked.changes.is_empty())
     }

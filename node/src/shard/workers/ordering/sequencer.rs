@@ -232,8 +232,8 @@ impl Sequencer {
         }
     }
 
-    /// Whether the marker of a stored value has not been delivered yet, so that older events may still follow. It is
-    /// false once the value is older than [`TIMEOUT`].
+    /// Whether this shard has yet to deliver the live broadcast of the stored retained event `value`, so that older
+    /// events of its worker may still follow. Always false once `value` is older than [`TIMEOUT`].
     pub(crate) fn is_undelivered(&self, value: &Frame) -> bool {
         self.awaits_marker(value) && Duration::from_millis(clock::wall_ms().saturating_sub(value.time_ms)) < TIMEOUT
     }
@@ -339,7 +339,8 @@ impl Sequencer {
         Some(Release { frame, only, timed_out })
     }
 
-    /// The arrival time of a room's oldest frame, if it is a worker's and may soon be released without its marker.
+    /// The arrival time of a room's oldest queued message, if a worker published it and it may soon be delivered
+    /// without its marker (the copy on the worker's link that fixes its place in that worker's order).
     pub(crate) fn unmarked_since(&self, room: &RoomKey, now: Instant) -> Option<Instant> {
         let Queued { frame, deadline, .. } = self.rooms.get(room)?.frames.front()?;
         let is_unmarked = match self.marker_of(frame) {

@@ -48,14 +48,15 @@ pub(crate) struct Request {
     pub(crate) _share: Share,
 }
 
-/// The log in which a message to a room is stored instead, if its name is retained.
+/// If the name of the event in `frames` is in `replay.retain` and the room retains events, returns the hidden room that
+/// stores the event in place of the room's own history.
 pub(crate) fn value_log_of(env: &Env, room: impl FnOnce() -> RoomKey, frames: &[u8]) -> Option<RoomKey> {
     let config = &env.settings.config.replay;
     let (name, room) = (&config.retain[retained::index_of(config, frames)?], room());
     env.settings.policy.has_values(room.room()).then(|| value_log::of(&room, name))
 }
 
-/// The room of the store that receives a message.
+/// The room under which a worker's publish is stored: a hidden room for a retained event, or else the publish's own.
 pub(crate) fn stored_in(env: &Env, publish: &Publish) -> RoomKey {
     value_log_of(env, || publish.room_key(), publish.broadcast.packet.frames()).unwrap_or_else(|| publish.room_key())
 }

@@ -1,7 +1,8 @@
-//! The writes of values that are not committed yet.
+//! Queues and retries the uncommitted writes of retained events (`replay.retain`). Each room and event name has a
+//! *log*: a hidden room that stores its latest event. A *removal* is an empty write, which deletes that event.
 //!
 //! Invariants:
-//! - A log has at most one write in flight, and one behind it, which a later one replaces.
+//! - A log has at most one write in flight and one queued. A newer write replaces the queued one.
 //! - A replaced write with an idempotency key is still sent at once, as a removal.
 //! - A request gets the outcome of its write, or of one that has replaced it.
 
@@ -12,22 +13,25 @@ use mesh::{room::RoomKey, slot::Publish};
 use super::{join_waits::values::ValueRead, storage::Request};
 use crate::{formats::maps::HashMap, worker::values::Write};
 
-/// The time between two attempts.
+/// The delay before a failed write of a retained event is retried.
 const RETRY: Duration = Duration::from_millis(250);
-/// Once a log's writes have failed for this long, the shard tries to remove its value instead. A failover takes less.
+/// Once the writes of a retained event have failed for this long, the shard tries to delete the outdated stored event
+/// instead. A failover takes less time.
 const VALUE_PATIENCE: Duration = Duration::from_secs(10);
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(30);
-/// The least time between two removals in a row. The later one is for a value that another node has stored meanwhile.
+/// The least time between two consecutive deletions of the same retained event. The second is still needed, because
+/// another node may have stored an event meanwhile.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// A request to the owner of a value's log that awaits its reply.
+/// A pending read or write of the hidden room that stores the retained event of one room and name.
 pub(crate) enum ValueRequest {
-    /// A read for the sockets that have joined the room.
+    /// A read of the retained event for sockets that have joined its room.
     Read(ValueRead),
-    /// A read that checks whether the log has the last event that this node has received for it.
+    /// A read that checks whether the last event that this node has received for the room and name has been stored.
     Check(RoomKey),
     Write(RoomKey),
-    /// The write of a replaced event's idempotency key, whose outcome changes nothing.
+    /// An empty write that stores only the idempotency key of an event that a newer one has replaced. Its outcome is
+    /// ignored.
     Key(RoomKey),
 }
 
@@ -46,7 +50,7 @@ impl ValueRequest {
 struct Log {
     in_flight: Option<(Write, Vec<Request>)>,
     next: Option<Write>,
-    /// The requests that `next` replies to.
+    /// The workers' requests that get their reply from the outcome of the write `next`.
     requests: Vec<Request>,
     failing_since: Option<Instant>,
     retry_at: Option<Instant>,
@@ -54,7 +58,8 @@ struct Log {
 }
 
 impl Log {
-    /// Queues the newer of this write and the waiting one. Returns the message for the other's idempotency key, if any.
+    /// Keeps the newer of `write` and the queued write. If the older has an idempotency key, returns a message that
+    /// stores only that key.
     fn offer(&mut self, write: Write) -> Option<Publish> {
         let is_newer = self.next.as_ref().is_none_or(|next| next.time_us() <= write.time_us());
         let replaced = if is_newer { self.next.replace(write)? } else { write };
@@ -80,17 +85,17 @@ impl Log {
     }
 }
 
-/// The outcome of an attempt to write.
+/// The outcome of one attempt to write a retained event.
 #[derive(Default)]
 pub(crate) struct Attempt {
     pub(crate) requests: Vec<Request>,
-    /// The log's writes have failed for too long, so the shard gives up, and the log keeps an outdated value.
+    /// Set if the writes have failed for so long that the shard gives up. An outdated event then remains stored.
     pub(crate) is_given_up: bool,
-    /// The message for the idempotency key of the failed write, if a newer one has replaced it.
+    /// The message that stores only the failed write's idempotency key, if a newer write has replaced that write.
     pub(crate) key: Option<Publish>,
 }
 
-/// The writes of one shard.
+/// A shard's uncommitted writes of retained events, keyed by the hidden room that stores each event.
 #[derive(Default)]
 pub(crate) struct ValueWrites(HashMap<RoomKey, Log>);
 
@@ -99,15 +104,16 @@ impl ValueWrites {
         self.0.is_empty()
     }
 
-    /// Adds a write. Returns the message for the idempotency key of a write that it replaces. [`ValueWrites::start`]
-    /// must follow.
+    /// Queues a write of a retained event. If that supersedes a write with an idempotency key, returns a message that
+    /// stores only the key. [`ValueWrites::start`] must follow.
     pub(crate) fn push(&mut self, write: Write, request: Option<Request>) -> Option<Publish> {
         let log = self.0.entry(write.log().clone()).or_default();
         log.requests.extend(request);
         log.offer(write)
     }
 
-    /// Handles the reply to a log's write. [`ValueWrites::start`] must follow.
+    /// Handles the reply to the write in flight to the hidden room `key`, and queues a failed write for a retry.
+    /// [`ValueWrites::start`] must follow.
     pub(crate) fn complete(&mut self, key: &RoomKey, is_stored: bool, now: Instant) -> Attempt {
         let Some(log) = self.0.get_mut(key) else { return Attempt::default() };
         let Some((write, requests)) = log.in_flight.take() else { return Attempt::default() };
@@ -122,7 +128,8 @@ impl ValueWrites {
         Attempt { requests, is_given_up, key }
     }
 
-    /// Returns a log's next message, if it is ready for one.
+    /// Starts the queued write to the hidden room `key`, and returns the message to publish. Returns `None` if no write
+    /// is queued, one is in flight, or the queued one must still wait.
     pub(crate) fn start(&mut self, key: &RoomKey, now: Instant) -> Option<Publish> {
         let log = self.0.get_mut(key)?;
         let message = log.start(now);
@@ -132,7 +139,7 @@ impl ValueWrites {
         message
     }
 
-    /// Returns the messages whose pause has ended.
+    /// Starts the queued writes whose delay has passed, and returns the messages to publish.
     pub(crate) fn start_due(&mut self, now: Instant) -> Vec<Publish> {
         self.0.retain(|_, log| !log.is_done(now));
         self.0.values_mut().filter_map(|log| log.start(now)).collect()

@@ -50,7 +50,7 @@ pub(crate) enum Search {
     Found(Park),
     /// A node has not replied, or the worker does not count as lost yet.
     Undecided,
-    /// All nodes have replied, and have no valid report, for this reason.
+    /// All nodes have replied, and none has a valid report of the session from its worker. Holds the reason.
     Missing(RecoveryResult),
     Failed,
 }

@@ -93,7 +93,8 @@ impl<'a, G: Host> Restorer<'a, G> {
         self.attempt(socket).map(drop)
     }
 
-    /// Requests the client's user from the worker's middleware. The reply fails if the attempt has ended.
+    /// Runs a recovering client's CONNECT through the worker's middleware, to learn its user. The returned receiver
+    /// fails if the recovery has ended.
     pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
         let (to, reply) = oneshot::channel();
         let Workers { connections, sessions, .. } = self.gateway.workers_mut();
@@ -170,8 +171,8 @@ impl<'a, G: Host> Restorer<'a, G> {
         Ok(record)
     }
 
-    /// Whether the replay has a message whose commit is still expected. Its marker has passed this shard without
-    /// waiting, because the room had no members here.
+    /// Whether the events that a recovering socket has missed include a broadcast to a history room whose commit is
+    /// still expected. This shard did not wait for that commit, because the room had no members here.
     pub(crate) fn awaits_commit(&self, socket: &SocketRef) -> bool {
         let uncommitted_us = self.attempt(socket).and_then(|it| self.replay(it)).ok().and_then(|it| it.uncommitted_us);
         uncommitted_us.is_some_and(|at| clock::wall_us() < at + clock::micros(sequencer::TIMEOUT))

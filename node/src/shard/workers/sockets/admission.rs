@@ -90,7 +90,7 @@ impl<'a, G: Host> Admission<'a, G> {
             let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);
             if let Some(inherited) = inherited.filter(|positions| !positions.is_empty()) {
                 session.positions = inherited;
-                // That checkpoint drops the inherited positions from the token.
+                // Schedule a checkpoint, which drops the inherited positions from the token once no replay needs them.
                 self.gateway.schedule_checkpoint(self.now + INHERITED_FOR, socket);
             }
             let mut tracker = Tracker::new(self.gateway, self.now);
@@ -131,7 +131,8 @@ pub(crate) fn rooms_for(gateway: &impl Host, socket: &SocketRef, link: &Link) ->
     for_worker(&gateway.members().room_names(socket), &socket.socket, link.hello().types)
 }
 
-/// A worker's names for the rooms of the socket `id`, without those that it is in implicitly.
+/// Converts the room `names` of the socket `id` to the form that its worker uses. Omits hidden rooms, and the rooms of
+/// the namespace and of the socket's own id.
 pub(crate) fn for_worker(names: &[&str], id: &str, has_types: bool) -> Vec<ByteString> {
     let all: HashSet<&str> = names.iter().copied().collect();
     let member = |name| if has_types { Member::of(name, |name| all.contains(name)) } else { Member::Untyped };

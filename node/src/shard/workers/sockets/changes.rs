@@ -1,6 +1,6 @@
 //! Applies joins and leaves to a socket's memberships, and reports to its worker those that others have requested.
 //!
-//! Invariant: once a worker has read its link, and the node has read the worker's, both list the same rooms for a socket.
+//! Invariant: once a worker and the node have read each other's frames, both list the same rooms for a socket.
 
 use std::time::Instant;
 
@@ -29,7 +29,7 @@ use crate::{
 pub(crate) struct Changes<'a, G> {
     gateway: &'a mut G,
     socket: &'a SocketRef,
-    /// Whether its worker distinguishes the room 7 from the room "7".
+    /// Whether the socket's worker distinguishes the numeric room name 7 from the string "7".
     has_types: bool,
     now: Instant,
 }
@@ -40,7 +40,7 @@ impl<'a, G: Host> Changes<'a, G> {
         Changes { gateway, socket, has_types, now }
     }
 
-    /// Applies a change from the frames of the socket's worker for this socket.
+    /// Applies a join or leave that the socket's own worker has sent for this one socket.
     pub(crate) fn apply(&mut self, change: &Change) {
         for name in change.rooms() {
             let (name, kind) = self.parse(name);
@@ -48,7 +48,8 @@ impl<'a, G: Host> Changes<'a, G> {
         }
     }
 
-    /// Applies a bulk operation. `is_own` means that its sender has the socket, and has changed its own tables.
+    /// Applies a bulk join or leave to this socket. `is_own` is set if the socket's own worker issued it, and so has
+    /// already applied it. Otherwise the change is reported to that worker.
     pub(crate) fn apply_bulk(&mut self, target: &Target, change: &Change, is_own: bool) {
         let mut report = Vec::new();
         for (name, kind) in target.types.of(Part::Changed, change.rooms()) {
@@ -65,14 +66,16 @@ impl<'a, G: Host> Changes<'a, G> {
         self.report(report);
     }
 
-    /// Reports a join or leave of the HTTP API, which has no room type, to the worker. Must precede that change.
+    /// Reports a join or leave by the HTTP API to the socket's worker. It applies to both forms of a room name, such as
+    /// 7 and "7". Call this before making the change.
     pub(crate) fn note_external(&mut self, room: RoomKey, joins: bool) {
         let (step, before) = (Step { joins, kind: None }, member(self.gateway, self.socket, &room));
         Membership::new(self.gateway, self.now).replace_mark(self.socket, &room, before, before.after(step));
         self.report(vec![Reported { room, step, before }]);
     }
 
-    /// Reports joins or leaves that the node has, and that a worker's tables with the rooms `listed` lack.
+    /// Reports to the socket's worker the joins or leaves in `missing`, which only the node has applied. `listed` has
+    /// the socket's rooms as the worker knows them.
     pub(super) fn report_missing(&mut self, missing: &Change, listed: &[ByteString]) {
         let listed = Vec::from_iter(listed.iter().map(|name| self.parse(name)));
         let report = missing.rooms().iter().map(|name| self.parse(name)).map(|(name, kind)| {
@@ -89,7 +92,8 @@ impl<'a, G: Host> Changes<'a, G> {
         self.gateway.workers_mut().connections.notify_rooms(self.socket, report);
     }
 
-    /// Removes the types of the socket's memberships, if it has moved to a worker that knows none.
+    /// Forgets whether the socket joined each room by number or by string, if it has moved to a worker that does not
+    /// distinguish the two.
     pub(super) fn adapt_to_worker(&mut self) {
         let names = self.gateway.members().room_names(self.socket).into_iter();
         let marks = names.filter(|name| !self.has_types && room_types::is_mark(name));
@@ -109,21 +113,22 @@ impl<'a, G: Host> Changes<'a, G> {
         membership.set(self.socket, &room, before, after);
     }
 
-    /// Reports changes to the worker. It omits the rooms that have not changed, so that an opposite change which the
-    /// worker is just sending stays in effect.
+    /// Reports joins or leaves to the socket's worker. Omits those that changed nothing, so that they do not undo an
+    /// opposite change that the worker has just sent.
     fn report(&mut self, mut report: Vec<Reported>) {
         report.retain(|it| it.before.after(it.step) != it.before);
         self.gateway.workers_mut().connections.notify_rooms(self.socket, report);
     }
 }
 
-/// The connections that a bulk operation changes.
+/// The connections that a bulk join, leave or disconnect applies to.
 pub(crate) struct Selection {
-    /// The selected connections. In a join or a leave, the sender's view of the rooms decides for its own sockets.
+    /// The selected connections. In a join or leave, the issuing worker's view of the rooms decides for its own
+    /// sockets.
     pub(crate) selected: Keys,
-    /// The sender's own connections that have an unconfirmed `JOINED` or `LEFT`, and that the node's view selects. A
-    /// worker on another machine can learn of such a change before it reads the frame, so the node applies the
-    /// operation to them like that of another sender.
+    /// The issuing worker's own connections that have an unconfirmed `JOINED` or `LEFT` frame, and that the node's view
+    /// of the rooms selects. A worker on another machine can learn of such a change before it reads the frame, so the
+    /// node applies the operation to these connections as if another worker had issued it.
     pub(crate) crossed: Vec<ConnKey>,
 }
 

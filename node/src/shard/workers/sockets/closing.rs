@@ -77,7 +77,8 @@ pub(crate) fn handle_parked(gateway: &mut impl Host, key: ConnKey, namespace: &s
     }
 }
 
-/// Whether a worker has the connection's sockets and keeps them. In a move, the new worker has them from its `ADMIT` on.
+/// Whether a worker has all of the connection's sockets, and is not releasing them for a move. In a move, the new
+/// worker has a socket once it has sent `ADMIT`.
 fn has_worker(gateway: &impl Host, key: ConnKey) -> bool {
     let connections = &gateway.workers().connections;
     connections.moves().phase(key) != Some(Phase::Releasing)

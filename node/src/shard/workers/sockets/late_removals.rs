@@ -1,4 +1,5 @@
-//! Closes the connections for which a [removal](crate::worker::causes) may not take effect in its order.
+//! Closes the connections for which a [removal](crate::worker::causes), meaning any bulk join, leave or disconnect, may
+//! take effect out of order.
 //!
 //! Invariant: their sessions end too, because a recovery would restore the rooms from before the removal.
 
@@ -25,9 +26,11 @@ use crate::{
     },
 };
 
-/// Whether a room's next stored message must wait. No stamp precedes one that comes without its worker's marker.
+/// Whether a room's next stored message must wait until this node has checked with its peers for missed bulk joins,
+/// leaves and disconnects. That is needed for a worker's message that arrives only from the room's owner, because only
+/// the worker's link carries causal dependencies.
 ///
-/// If the removals before it cannot be known, this closes the room's members instead.
+/// If the check is inconclusive, or the queue is too full to wait for it, this closes the members' connections instead.
 pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instant) -> bool {
     let (context, sequencer) = (&gateway.env().context, gateway.workers().order.sequencer());
     let Some(since) = context.mesh.as_ref().and_then(|_| sequencer.unmarked_since(room, now)) else { return false };
@@ -42,9 +45,11 @@ pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instan
     false
 }
 
-/// Closes the connections that a sender's overdue removals would change, or all if those are unknown.
+/// Closes the connections that the overdue bulk joins, leaves and disconnects of a worker or emitter would change. If
+/// `removals` is `None`, those operations are unknown, and all of the workers' connections on this shard are closed.
 ///
-/// Each removal is tested against the sockets' present rooms, because the first one that changes a socket finds those.
+/// Testing each operation against the sockets' present rooms is enough, because the first one that changes a socket
+/// would see exactly those rooms.
 pub(crate) fn handle_overdue(
     gateway: &mut impl Host,
     sender: Option<LinkId>,
@@ -61,8 +66,9 @@ pub(crate) fn handle_overdue(
     close(gateway, concerned, now);
 }
 
-/// Closes the connections whose joins wait behind a stored event, if a removal would have undone them or followed from
-/// them. `selected` has the connections that it selects without those joins.
+/// Closes the connections whose join is still queued on another worker's link, if this bulk leave or disconnect would
+/// have undone that join, or selected the socket because of it. `selected` has the connections that the operation
+/// selects without the queued joins.
 pub(crate) fn close_joining(gateway: &mut impl Host, sender: LinkId, bulk: &Bulk, selected: &Keys, now: Instant) {
     let Bulk { target, action, .. } = bulk;
     if target.local || matches!(action, BulkAction::Membership(Change::Join(_))) {
@@ -92,7 +98,8 @@ fn changed_by(gateway: &impl Host, sender: Option<LinkId>, bulk: &Bulk) -> Keys 
     keys
 }
 
-/// The connections of the sockets that these removals name by id, and whose `ADMIT` has not arrived either.
+/// The connections of the sockets that still await their worker's `ADMIT`, although one of these bulk operations
+/// already announces a change to them by socket id.
 fn unadmitted(gateway: &impl Host, removals: &[Arc<Bulk>]) -> Vec<ConnKey> {
     let ids = HashSet::from_iter(removals.iter().filter(|bulk| bulk.is_notice()).flat_map(|bulk| &bulk.target.rooms));
     let connections = &gateway.workers().connections;

@@ -9,7 +9,7 @@
 //! Invariants:
 //! - A withheld event holds back its room's later broadcasts, unless they expect acks. Nothing else waits for a replay.
 //! - No event from before the join is sent until the socket's handlers have finished.
-//! - However a wait ends, a connected socket receives its withheld events.
+//! - A socket that is still in the room receives its withheld events, even if its replay fails or is cancelled.
 
 #[cfg(test)]
 mod tests;
@@ -57,21 +57,23 @@ use crate::{
 
 const SOCKET_ID_CHARS: usize = 20;
 
-/// A view for the replays of one room.
+/// A view of the gateway for sending one room's old events (`replay.events`) to its new members.
 pub(crate) struct Replayer<'a, G> {
     gateway: &'a mut G,
     room: &'a RoomKey,
     now: Instant,
 }
 
-/// Ends the waits that have timed out or have nothing to replay, and reads the rooms of those that are due.
+/// Ends the pending replays that have timed out or have nothing to send, and reads the history of each room in which a
+/// member is ready for its replay.
 pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     for (room, key, result) in gateway.workers().waits.ended_replays(gateway.env().settings.config.replay.hold, now) {
         let mut replayer = Replayer::new(gateway, &room, now);
         if result == ReplayResult::Sent { replayer.finish(key, &[]) } else { replayer.cancel(key, result) }
     }
     for room in gateway.workers().waits.unread(now) {
-        // A member whose subscription is incomplete still lacks live messages, which a read would return as old ones.
+        // Do not read while this shard's subscription to the room is incomplete. A new member then still lacks live
+        // messages, which the read would return as old ones.
         if gateway.workers().newcomers.of(&room).is_none() {
             let mut replayer = Replayer::new(gateway, &room, now);
             replayer.read(replayer.needed() + LOOK_BACK as usize);
@@ -79,7 +81,7 @@ pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     }
 }
 
-/// Ends the waits of a socket that is about to be disconnected.
+/// Cancels the pending replays of a socket that is about to be disconnected, and sends it the events withheld for them.
 pub(crate) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Instant) {
     for room in gateway.workers().waits.rooms_of(socket.key) {
         if room.namespace() == &*socket.namespace {
@@ -88,9 +90,10 @@ pub(crate) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Insta
     }
 }
 
-/// Keeps a broadcast that is not stored behind the withheld events of its rooms. Adds the waiting recipients to `skip`.
+/// Queues a broadcast that is not stored behind the events that are withheld from its recipients until their replay.
+/// Adds those recipients to `skip`.
 ///
-/// A socket that waits in several of those rooms receives it with the last of them.
+/// A socket that awaits the replays of several target rooms receives the broadcast after the last of them.
 pub(crate) fn hold_back(
     gateway: &mut impl Host,
     (target, sender): (&Target, LinkId),
@@ -115,7 +118,7 @@ pub(crate) fn hold_back(
     }
 }
 
-/// As `hold_back`, for one connection's copy of a broadcast to the rooms `names`. Returns whether it waits.
+/// Like `hold_back`, for one connection's copy of a broadcast to the rooms `names`. Returns whether it was queued.
 pub(crate) fn hold_back_for(
     gateway: &mut impl Host,
     key: ConnKey,
@@ -131,7 +134,8 @@ pub(crate) fn hold_back_for(
     queue(gateway, &waiting, Message::of(packet.frames()), now)
 }
 
-/// Adds a broadcast to the waits of these rooms, and returns whether it did. Without memory for it, they end instead.
+/// Queues a broadcast behind the pending replays of the connections in `waiting`, and returns whether it did. If there
+/// is no memory for the broadcast, cancels those replays instead.
 fn queue(gateway: &mut impl Host, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) -> bool {
     let is_queued = !waiting.is_empty() && !gateway.workers().waits.is_full();
     if is_queued {
@@ -142,7 +146,8 @@ fn queue(gateway: &mut impl Host, waiting: &[(RoomKey, Vec<ConnKey>)], message: 
     is_queued
 }
 
-/// Logs if a bulk operation is about to add a member without a replay. Workers also use one to restore a session's rooms.
+/// Logs an explanation if a bulk join is about to add a socket to a room without the room's replay. Workers also use
+/// bulk joins to restore a session's rooms.
 pub(crate) fn explain_bulk(gateway: &impl Host, socket: &SocketRef, change: &Change) {
     let (Change::Join(names), settings) = (change, &gateway.env().settings) else { return };
     let lacks_replay = |room: RoomKey| {
@@ -160,7 +165,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         Replayer { gateway, room, now }
     }
 
-    /// Handles the announcement of a join. `early` are the room's events from while the socket awaited its admission.
+    /// Handles a worker's `AWAIT_REPLAY`, which announces that a socket is about to join the room. `early` has the
+    /// room's events from before the socket's admission, which must follow the replay.
     pub(crate) fn announce(&mut self, key: ConnKey, early: &[Packet], handler_age: Duration) {
         let socket = self.gateway.clients().socket_in(key, self.room.namespace());
         if socket.is_some_and(|socket| self.gateway.members().is_in(&socket, self.room.room())) {
@@ -173,8 +179,9 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Decides what a new member waits for. Must follow each join without history. If the shard first has to subscribe
-    /// to the room (`is_newcomer`), that subscription also serves as the probe.
+    /// Decides whether a new member awaits a replay, retained events, or neither. Call this after each join without
+    /// history. `is_newcomer` is set if the shard must first subscribe to the room, in which case the reply to that
+    /// subscription shows whether there is anything to replay.
     pub(crate) fn note_join(&mut self, socket: &SocketRef, is_newcomer: bool) {
         if !self.gateway.workers().waits.has_replays(self.room) {
             return;
@@ -214,10 +221,12 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Handles a read of `count` messages as the probe of the sockets that have joined since the last one. Its frames
-    /// from the index `past` on will be delivered live.
+    /// Uses a read of the room's last `count` messages to find the new members that have nothing to replay, and stops
+    /// withholding live events from them. Only `history.frames[..past]` count as old, because the rest will be
+    /// delivered live.
     pub(super) fn complete_probe(&mut self, count: usize, history: &History, past: usize) {
-        // A member whose subscription is incomplete still lacks live messages, which this read would count as old ones.
+        // Ignore the read while this shard's subscription to the room is incomplete. A new member then still lacks live
+        // messages, which would be counted as old ones.
         if self.gateway.workers().newcomers.of(self.room).is_some() {
             return;
         }
@@ -241,7 +250,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Keeps a live event for the waiting members that `selects` accepts, and returns those. `id` is its stored message's.
+    /// Withholds a live event from the members that await a replay and that `selects` accepts, and returns their
+    /// connections. `id` is the id of the event's copy in the room's history.
     pub(crate) fn withhold(
         &mut self,
         id: ByteString,
@@ -263,14 +273,15 @@ impl<'a, G: Host> Replayer<'a, G> {
         keys
     }
 
-    /// Ends the waits of `keys`, because there is no memory for their next event.
+    /// Cancels the pending replays of the connections `keys`, because there is no memory to withhold another event.
     fn overflow(&mut self, keys: &[ConnKey]) {
         for key in keys {
             self.cancel(*key, ReplayResult::Overflow);
         }
     }
 
-    /// As `withhold`, for a message that no marker delivers. Adds the waiting members to its exceptions.
+    /// Like `withhold`, for a stored message that is delivered from the room's owner instead of a worker's link. Adds
+    /// the members from which it is withheld to `frame.except`.
     pub(crate) fn withhold_frame(&mut self, frame: &mut Arc<Frame>) {
         let message = Message { source: unordered_source(frame), ..Message::of_frame(frame) };
         let selects = |gateway: &G, socket: &SocketRef| !gateway.members().is_excluded(socket, &frame.except);
@@ -280,7 +291,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Ends a connection's wait, if it has one, without a replay.
+    /// Cancels a connection's pending replay, if it has one, and sends the live events that were withheld for it.
     pub(crate) fn cancel(&mut self, key: ConnKey, why: ReplayResult) {
         if let Some(wait) = self.gateway.workers().waits.replay(self.room, key) {
             let why = if why == ReplayResult::Left || wait.may_lose_events() { why } else { ReplayResult::Sent };
@@ -289,7 +300,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Handles the reply to a read of `count` messages. Its frames from the index `past` on will be delivered live.
+    /// Handles a read of the room's last `count` messages: sends the replays that are due, or reads further back if
+    /// they need more. Only `history.frames[..past]` count as old, because the rest will be delivered live.
     pub(crate) fn complete(&mut self, count: usize, history: &History, past: usize) {
         self.complete_probe(count, history, past);
         let old = self.old(history, past);
@@ -307,7 +319,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Makes a session's token cover a room's `old` events, which the client has now received or has sent itself.
+    /// Updates a socket's recovery token to cover the room's `old` events, which the client has now received or had
+    /// sent itself. A replay after a reconnect then omits them.
     fn note_shown(&mut self, socket: &SocketRef, history: &History, old: &[&Frame]) {
         let members = self.gateway.members();
         let Some(newest) = old.last().filter(|_| members.is_in(socket, self.room.room())) else { return };
@@ -316,7 +329,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         let mut tracker = Tracker::new(self.gateway, self.now);
         let Some(positions) = tracker.positions(socket) else { return };
         let is_covered = positions.of(room_hash(self.room, at.lineage)) >= at.n;
-        // A token keeps only the positions of the present epoch.
+        // Set a bookmark for an event of an earlier epoch too, because a token keeps only positions of the present one.
         if at.lineage != history.lineage || !(is_covered || is_own) {
             shown::set_bookmark(positions, self.room, at);
         }
@@ -325,8 +338,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Makes the tokens of the members that a stored event excepts cover it. They have sent it, and would otherwise
-    /// receive it in a replay under their next id.
+    /// Sends the members that a stored event excepts a recovery token that covers the event. They are its senders, and
+    /// would otherwise receive it in a replay after reconnecting with a new socket id.
     pub(crate) fn note_excepted(&mut self, frame: &Frame) {
         for id in frame.exceptions() {
             let Some(socket) = self.gateway.clients().find_socket(id) else { continue };
@@ -341,13 +354,14 @@ impl<'a, G: Host> Replayer<'a, G> {
         history.frames[..past].iter().map(Arc::as_ref).filter(|frame| self.is_replayed(frame)).collect()
     }
 
-    /// Ends a wait whose socket's handlers have finished.
+    /// Sends a connection its replay from `old`, and counts the result. The socket's handlers must have finished.
     fn finish(&mut self, key: ConnKey, old: &[&Frame]) {
         let result = if self.end(key, Some(old)) { ReplayResult::Sent } else { ReplayResult::Left };
         self.gateway.env().context.metrics.worker_replays.of(result).inc();
     }
 
-    /// How many of the room's last events the due waits need.
+    /// How many of the room's latest events the due replays need: `replay.last`, plus the most that one of them
+    /// withholds.
     fn needed(&self) -> usize {
         let withheld = self.gateway.workers().waits.due(self.room, self.now).map(|(_, wait)| wait.withheld().len());
         withheld.max().map_or(0, |most| most + self.gateway.env().settings.config.replay.last)
@@ -359,7 +373,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         self.gateway.subscribe(subscription, Want::Last(u32::try_from(count).unwrap_or(u32::MAX)), self.now);
     }
 
-    /// Whether a stored message belongs in a replay. A room also stores every event of the HTTP API and the bridge.
+    /// Whether a stored message belongs in a replay. Not all do, because a room also stores every event from the HTTP
+    /// API and the Redis bridge.
     fn is_replayed(&self, frame: &Frame) -> bool {
         let (context, config) = (&self.gateway.env().context, &self.gateway.env().settings.config.replay);
         context.workers.replay_names().selects(config, &frame.payload)
@@ -375,8 +390,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Ends a wait: sends its part of `old`, and then its withheld events. Without `old` it sends nothing from before the
-    /// join. Returns whether the socket is still a member.
+    /// Ends a connection's pending replay: sends the socket its selection of `old`, and the withheld live events. If
+    /// `old` is `None`, sends nothing from before the join. Returns whether the socket is still a member.
     fn end(&mut self, key: ConnKey, old: Option<&[&Frame]>) -> bool {
         let Some((socket, wait)) = &self.gateway.workers_mut().waits.take_replay(self.room, key) else { return false };
         if !self.gateway.members().is_in(socket, self.room.room()) {
@@ -391,7 +406,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         true
     }
 
-    /// Sends withheld events, and old ones, which are given newest first.
+    /// Sends a socket the `old` events of its replay, which are given newest first, and the `withheld` live events.
     fn release(&mut self, socket: &SocketRef, withheld: &[Rc<Withheld>], old: &[&Frame]) {
         let mut unsent = old.iter().rev().peekable();
         for (sent, event) in (1..).zip(withheld) {
@@ -409,7 +424,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         unsent.for_each(|frame| self.send(socket, Message::of_frame(frame)));
     }
 
-    /// The messages of a socket's replay, newest first.
+    /// Selects a socket's replay from `old`, newest first: up to `replay.last` messages that are not withheld from the
+    /// socket and do not except it.
     fn select<'f>(&self, socket: &SocketRef, wait: &PendingReplay, old: &[&'f Frame]) -> Vec<&'f Frame> {
         let (is_withheld, members) = (wait.withholds(), self.gateway.members());
         let newest = old.iter().rev().filter(|it| !is_withheld(it) && !members.is_excluded(socket, &it.except));
@@ -421,8 +437,9 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 }
 
-/// Whether a stored message excepts nothing but its sender. A restart or a restore can change the key of socket ids, so
-/// only the node that stored a worker's message could verify them.
+/// Whether a stored message excepts nothing but socket ids, as when it skips its sender. Ids are recognized here only
+/// by their length, because a restart or a restore can change the key that signs them. Only the node that stored a
+/// worker's message could verify them.
 fn is_for_whole_room(frame: &Frame) -> bool {
     let may_be_verified = frame.id.starts_with(PUBLISH_ID_PREFIX) || frame.identity() != frame.origin;
     frame.exceptions().all(|name| may_be_verified && name.len() == SOCKET_ID_CHARS)

@@ -38,10 +38,11 @@ use crate::{
     },
 };
 
-/// How long after an event a log without a value may still receive it. Later, the value counts as erased.
+/// How long after this node has received an event of `replay.retain` a read that finds nothing stored is repeated,
+/// because the write may be in transit. After that, the event counts as deleted.
 const FIRST_WRITE_MAX: Duration = Duration::from_secs(10);
 
-/// Makes a new member wait for the room's values. Must follow a join that its worker has announced.
+/// Records that a new member awaits the room's retained events. Call this after a join that its worker has announced.
 pub(crate) fn note_join(gateway: &mut impl Host, room: &RoomKey, socket: &SocketRef) {
     let settings = &gateway.env().settings;
     let names = settings.config.replay.retain.len();
@@ -56,7 +57,8 @@ pub(crate) fn note_leave(gateway: &mut impl Host, room: &RoomKey, socket: &Socke
     }
 }
 
-/// Records a live event with a retained name, so that no older value follows it. Must precede its delivery.
+/// Records a live broadcast whose name is in `replay.retain`, so that new members are not sent an older stored event
+/// after it. Call this before delivering the broadcast.
 pub(crate) fn note_broadcast(gateway: &mut impl Host, Broadcast { target, packet, .. }: &Broadcast, now: Instant) {
     if gateway.workers().waits.has_values()
         && let Some(name) = retained::index_of(&gateway.env().settings.config.replay, packet.frames())
@@ -70,7 +72,8 @@ pub(crate) fn note_broadcast(gateway: &mut impl Host, Broadcast { target, packet
     }
 }
 
-/// Sends the values that have been read, ends the waits that need nothing more, and reads for those that are due.
+/// Sends the retained events that have been read, counts the joins that have stopped waiting for theirs, and starts the
+/// reads for new members whose handlers have finished.
 pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     let (deliveries, results) = gateway.workers_mut().waits.take_values(now);
     deliveries.iter().for_each(|delivery| send(gateway, delivery));
@@ -78,8 +81,8 @@ pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     read_due(gateway, now);
 }
 
-/// Sends each value once, even if several rooms have it. One that the socket has received is sent again only if an
-/// older one of its name has just been sent.
+/// Sends a connection its retained events, each only once even if several rooms have it. An event that the socket has
+/// already received is sent again only if an older one of the same name has just been sent.
 fn send(gateway: &mut impl Host, delivery: &Delivery) {
     // For each socket and name: the time of the last event, and whether this call has sent any.
     let mut last = BTreeMap::new();
@@ -98,7 +101,8 @@ fn send(gateway: &mut impl Host, delivery: &Delivery) {
 
 fn read_due(gateway: &mut impl Host, now: Instant) {
     let workers = gateway.workers_mut();
-    // A member whose subscription is incomplete still lacks live events, which may be older than the value.
+    // Skip a room while this shard's subscription to it is incomplete. A new member then still lacks live events, which
+    // may be older than the retained one.
     for (room, names) in workers.waits.begin_rounds(|room| workers.newcomers.of(room).is_none(), now) {
         let retained = gateway.env().settings.config.replay.retain.iter().enumerate();
         let lacked = retained.filter(|(name, _)| names & 1 << name != 0);
@@ -108,7 +112,7 @@ fn read_due(gateway: &mut impl Host, now: Instant) {
     }
 }
 
-/// Handles the reply to `Host::read_value`, which is `None` if the read has failed.
+/// Handles the reply to a read of a retained event for new members. `history` is `None` if the read has failed.
 pub(crate) fn complete(gateway: &mut impl Host, read: &ValueRead, history: Option<&History>, now: Instant) {
     let result = history.map_or(Read::Again, |history| examine(gateway, read, &history.frames));
     gateway.workers_mut().waits.complete_read(&read.room, read.name, result, now);

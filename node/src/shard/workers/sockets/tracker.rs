@@ -124,13 +124,13 @@ impl<'a, G: Host> Tracker<'a, G> {
         }
     }
 
-    /// The positions that the socket's next token would have.
+    /// The positions that the socket's next recovery token will carry. `None` if the socket has no recoverable session.
     pub(crate) fn positions(&mut self, socket: &SocketRef) -> Option<&mut Positions> {
         self.session(socket).map(|session| &mut session.positions)
     }
 
-    /// Sends an event that only carries the token, because a client takes tokens from nothing but events. `stored` is
-    /// the position of a message that the token is to cover, although the client does not receive it.
+    /// Sends an event whose only purpose is to carry the recovery token, because clients read tokens only from events.
+    /// `stored` is the position of a message that the token must cover, although the client does not receive it.
     pub(crate) fn send_token(&mut self, socket: &SocketRef, stored: Option<(&RoomKey, Position)>) {
         let prefix = if socket.namespace == ROOT_NAMESPACE { String::new() } else { format!("{},", socket.namespace) };
         if self.session(socket).is_some()
@@ -185,7 +185,7 @@ impl<'a, G: Host> Tracker<'a, G> {
         if let Some(Position { lineage, .. }) =
             before.filter(|_| self.gateway.env().settings.policy.is_replay_room(&room))
         {
-            // The position of the earlier epoch is about to be pruned.
+            // Bookmark each member's position in the earlier epoch, because it is about to be pruned from the token.
             self.update_members(id, |Session { positions, .. }| {
                 if let Some(n) = positions.at(room_hash(&room, lineage)) {
                     shown::set_bookmark(positions, &room, Position { lineage, n });

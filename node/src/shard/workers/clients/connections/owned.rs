@@ -20,37 +20,39 @@ use crate::{
 /// The steps of a graceful close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// The transport is closing, and the client's last packets go to the worker.
+    /// The transport is closing, and the client's last packets are still passed to the worker.
     Reading,
-    /// The worker has been sent `CLOSED`. The sockets stay until it has parked their sessions.
+    /// The worker has been sent `CLOSED`. The sockets stay until the worker has saved their sessions for recovery.
     Parking(CloseReason),
 }
 
 /// A connection that belongs to a worker.
 pub(crate) struct Owned {
     pub(crate) id: ConnId,
-    /// The link of its worker or, while it waits for a new one, of the last.
+    /// The link to the connection's worker, or to its previous worker while the connection waits for a new one.
     pub(crate) link: Arc<Link>,
     /// The sockets whose CONNECT the worker has not decided on, oldest first.
     pub(crate) reserved: ThinVec<SocketRef>,
-    /// The namespaces whose socket has left the room that is named by its id.
+    /// The namespaces in which the connection's socket has left the room of its own socket id.
     pub(crate) outside_own_room: ThinVec<ByteString>,
-    /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
+    /// What is needed to open the connection at another worker. Present if the connection can outlive its worker, or
+    /// still awaits the CONNECT that selects its worker.
     pub(crate) saved: Option<Box<Saved>>,
     pub(crate) route: Option<RouteKey>,
-    /// The keys of the namespaces that it has claimed at its worker, which holds them until the connection leaves.
+    /// The routing keys (`workers.route_by`) of the namespaces that this connection has claimed at its worker. The
+    /// worker holds them until the connection leaves.
     pub(crate) claimed: ThinVec<RouteKey>,
     pub(crate) ending: Option<Ending>,
     pub(crate) returns: Returns,
 }
 
 impl Owned {
-    /// Drops what was saved only to route the connection, once it has reached its worker.
+    /// Drops `saved` if it was kept only to route the connection. Call this once the connection has reached its worker.
     pub(crate) fn settle(&mut self) {
         self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
     }
 
-    /// The keys that it has claimed at its worker.
+    /// The routing keys (`workers.route_by`) that this connection has claimed at its worker.
     pub(crate) fn routes(&self) -> impl Iterator<Item = RouteKey> {
         self.route.filter(|_| self.claimed.is_empty()).into_iter().chain(self.claimed.iter().copied())
     }
@@ -67,8 +69,8 @@ impl Owned {
         self.reserved.iter().any(|socket| socket.namespace == namespace)
     }
 
-    /// Takes the reservation that a CONNECT or CONNECT_ERROR packet replies to: the one whose id is in the packet's
-    /// `body`, or else the oldest.
+    /// Removes and returns the pending socket that a worker's `CONNECT` or `CONNECT_ERROR` packet replies to: the one
+    /// in `namespace` whose id is in the packet's `body`, or else the oldest there.
     pub(crate) fn take_reserved(&mut self, namespace: &str, body: &str) -> Option<SocketRef> {
         let in_namespace = || self.reserved.iter().enumerate().filter(|(_, socket)| socket.namespace == namespace);
         let named = in_namespace().find(|(_, socket)| body.contains(&*socket.socket));

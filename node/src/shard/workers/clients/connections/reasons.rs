@@ -2,7 +2,8 @@
 
 use protocol::engine::session::CloseReason;
 
-/// Whether [`reason_text`] alone would hide the cause from the application.
+/// Whether the node closed the connection for a reason of its own, which [`reason_text`] reports to the application
+/// only as a transport close or error.
 pub(super) fn is_caused_by_node(reason: CloseReason) -> bool {
     use CloseReason::{Draining, Overloaded, RateLimited, Rebalanced, SlowConsumer};
     matches!(reason, Draining | Overloaded | RateLimited | Rebalanced | SlowConsumer)

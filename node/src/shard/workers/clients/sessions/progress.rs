@@ -65,7 +65,8 @@ impl Received {
         self.workers.iter().filter(|(_, worker)| worker.unlinked_at.is_none()).map(|(source, _)| *source).collect()
     }
 
-    /// Advances past the operations that the links have not sent to this shard, because they select no socket here.
+    /// Advances this shard's position in each worker's operations past those that were not sent to this shard, because
+    /// they select no socket here.
     pub(crate) fn refresh(&mut self) {
         self.workers.values_mut().for_each(Worker::refresh);
     }

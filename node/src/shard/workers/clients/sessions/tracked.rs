@@ -103,7 +103,7 @@ impl<'a> Tracked<'a> {
     }
 
     /// Drops the positions that belong neither to the session's `rooms`, nor to the `workers`, nor to a checkpoint,
-    /// if there are more than `tolerated`. Those from the client's previous session stay if `is_returning`.
+    /// if there are more than `tolerated`. If `is_returning`, those inherited from the client's previous session stay.
     pub(crate) fn prune_token(
         &mut self,
         rooms: &[RoomState],

@@ -1,9 +1,9 @@
 //! The joins that wait for a replay, and the live events that are withheld from them until that replay has been sent.
 //!
 //! Invariants:
-//! - A wait has every stored event that its socket would have received since the join, in order.
-//! - Behind the first of those, it also has the room's other broadcasts.
-//! - A wait that has nothing to replay withholds nothing.
+//! - A pending replay withholds, in order, every stored event that its socket would have received since the join.
+//! - After the first of those events, it also withholds the room's broadcasts that are not stored.
+//! - Nothing is withheld from a socket that is known to have nothing to replay.
 
 use std::{
     cell::Cell,
@@ -24,17 +24,18 @@ use crate::{
     shard::{socket_ref::SocketRef, workers::delivery::Message},
 };
 
-/// Once the handlers have finished, a live event waits at least this long for the replay to be read.
+/// How long a live event may be withheld from a new member whose handlers have finished, while its replay is still
+/// being read. `replay.hold` applies instead if it is longer.
 const WITHHELD_MAX: Duration = Duration::from_secs(3);
 /// The longest time after a join for which a worker's events wait for the *probe*: a read that shows whether the room
 /// has anything to replay.
 const PROBE_MAX: Duration = Duration::from_millis(250);
-/// The most memory of a shard's waits and their events.
+/// The most memory that a shard may use for joins that await stored events, and for the events kept for them.
 const BYTES_MAX: usize = 64 << 20;
-/// What a wait is charged for itself, its table entries and its read.
+/// The bytes that one pending replay counts towards `BYTES_MAX`, for its state, its table entries and its history read.
 const WAIT_BYTES: usize = 1 << 10;
 
-/// The memory that a shard's waits use.
+/// Counts the bytes that a shard uses for joins that await stored events, and for the events kept for them.
 #[derive(Default)]
 pub(super) struct Budget(Rc<Cell<usize>>);
 
@@ -61,15 +62,15 @@ impl Drop for Charge {
     }
 }
 
-/// A live event that must follow a replay. All waits of its rooms share it.
+/// A live event that is withheld from new members until their replay has been sent. All of them share one copy.
 pub(crate) struct Withheld {
-    /// The id of its stored message, or empty.
+    /// The id of the event's copy in the room's history, or empty.
     id: ByteString,
     frames: Bytes,
     volatile: bool,
     position: Option<Position>,
     source: Option<(u64, u64)>,
-    /// Whether it waits in more than one room.
+    /// Whether the event is withheld for the replays of more than one room.
     is_in_several: bool,
     since: Instant,
     _charge: Charge,
@@ -89,22 +90,23 @@ impl Withheld {
 /// Whether a room has old events for a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Past {
-    /// The first read since the join has not returned.
+    /// The first read of the room's history since the join has not returned yet.
     Unknown,
     Some,
-    /// That read found none. An event from before the join may still be on its way to the room's owner.
+    /// The history had no old events. One from before the join may still be on its way to the room's owner.
     None,
-    /// As `None`, and a live event has been delivered, so no replay can precede it any more.
+    /// The history had no old events, and the socket has since received a live event, which no replay can precede.
     Overtaken,
 }
 
 /// The replay that one connection awaits in one room.
 pub(crate) struct PendingReplay {
     past: Past,
-    /// The client has reconnected, so the replay omits the events that its previous token covers.
+    /// Whether the client has reconnected. If so, the replay omits the events that its previous recovery token covers.
     is_returning: bool,
     withheld: Vec<Rc<Withheld>>,
-    /// Events from before the join that were stored after a live one. Like a replay, they wait for the handlers.
+    /// Events from before the join that were stored only after the socket had received a live one. Like a replay, they
+    /// are sent when the socket's handlers have finished.
     late: Vec<Withheld>,
     _charge: Charge,
 }
@@ -141,14 +143,14 @@ impl PendingReplay {
         move |frame| ids.contains(&frame.id) || offsets.contains(&(frame.lineage, frame.n))
     }
 
-    /// Whether ending the wait without a replay costs the socket an event.
+    /// Whether the socket may miss an old event if this replay is cancelled.
     pub(crate) fn may_lose_events(&self) -> bool {
         !self.has_no_past() || !self.late.is_empty()
     }
 }
 
 impl Wait {
-    /// The socket and its pending replay, from the join on.
+    /// The socket and its pending replay. `None` before the socket has joined, and after the replay has ended.
     fn joined(&self) -> Option<(&SocketRef, &PendingReplay)> {
         self.socket.as_ref().zip(self.replay.as_ref())
     }
@@ -157,7 +159,8 @@ impl Wait {
         self.joined().is_some_and(|(_, replay)| replay.past == Past::Unknown) && now < self.began + PROBE_MAX
     }
 
-    /// The result with which the replay ends now without a read, if it has timed out or has nothing to send.
+    /// The result of a pending replay that ends now without reading the history, because it has timed out or has
+    /// nothing to send. `None` if it continues. `hold` is `replay.hold`.
     fn replay_result(&self, hold: Duration, now: Instant) -> Option<ReplayResult> {
         let replay = self.replay.as_ref()?;
         let most = if self.due.is_some() { hold.max(WITHHELD_MAX) } else { hold };
@@ -175,9 +178,10 @@ impl Wait {
 #[derive(Default)]
 pub(super) struct RoomReplays {
     count: usize,
-    /// One read serves all waits that are due when its reply arrives.
+    /// Whether a read of the room's history is in flight. One read serves all replays that are due when it returns.
     is_reading: bool,
-    /// The connections that have joined since the last read, and so await a probe.
+    /// The connections that have joined since the last history read. The next read shows whether they have anything to
+    /// replay.
     unprobed: OwnSet<ConnKey>,
 }
 
@@ -206,7 +210,8 @@ impl JoinWaits {
         self.get(room, key)?.replay.as_ref()
     }
 
-    /// As `replay`, with the socket, once that has joined.
+    /// The socket that awaits a replay of `room` on this connection, with that replay. `None` until the socket has
+    /// joined.
     pub(crate) fn joined(&self, room: &RoomKey, key: ConnKey) -> Option<(&SocketRef, &PendingReplay)> {
         self.get(room, key)?.joined()
     }
@@ -217,13 +222,15 @@ impl JoinWaits {
         waits.filter_map(Wait::joined).map(|(socket, _)| socket)
     }
 
-    /// The members of a room whose waits have a withheld event, which the room's other broadcasts must not overtake.
+    /// The members of a room from which an event is withheld until their replay. The room's other broadcasts must not
+    /// overtake that event.
     pub(crate) fn held_back(&self, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
         let waits = self.rooms.get(room).filter(|room| room.replays.count > 0).into_iter().flat_map(|room| &room.waits);
         waits.filter(|(_, wait)| wait.joined().is_some_and(|(_, it)| !it.withheld.is_empty())).map(|(key, _)| *key)
     }
 
-    /// Returns the replay that was announced for this join, if there is one.
+    /// Records that a socket has joined `room`. Returns its pending replay, if the worker has announced one for this
+    /// join.
     pub(crate) fn note_join(
         &mut self,
         room: &RoomKey,
@@ -236,7 +243,7 @@ impl JoinWaits {
         Some(replay)
     }
 
-    /// Lets the room's next read decide whether a connection has to wait at all.
+    /// Marks a new member so that the next read of the room's history decides whether it has anything to replay.
     pub(crate) fn probe(&mut self, room: &RoomKey, key: ConnKey) {
         if let Some(room) = self.rooms.get_mut(room)
             && let Some(replay) = room.waits.get_mut(&key).and_then(|wait| wait.replay.as_mut())
@@ -246,7 +253,8 @@ impl JoinWaits {
         }
     }
 
-    /// Takes the connections that await a probe. The room counts as having old events for each, until [`Self::open`].
+    /// Takes the connections for which a history read must decide whether they have anything to replay. Each is assumed
+    /// to have old events from now on, unless [`Self::open`] is called for it.
     pub(crate) fn take_unprobed(&mut self, room: &RoomKey) -> Vec<ConnKey> {
         let mut keys = Vec::from_iter(self.rooms.get_mut(room).into_iter().flat_map(|it| it.replays.unprobed.drain()));
         keys.retain(|key| {
@@ -256,28 +264,31 @@ impl JoinWaits {
         keys
     }
 
-    /// Records that a connection has nothing to replay, and returns the events that have waited for that.
+    /// Records that a connection has nothing to replay in `room`, and returns the live events withheld from it so far.
     pub(crate) fn open(&mut self, room: &RoomKey, key: ConnKey) -> Vec<Rc<Withheld>> {
         let Some(replay) = self.replay_mut(room, key) else { return Vec::new() };
         replay.past = if replay.withheld.is_empty() { Past::None } else { Past::Overtaken };
         std::mem::take(&mut replay.withheld)
     }
 
-    /// Whether a worker's stored event to a room should wait for a read, so that it need not be withheld.
+    /// Whether a history read is about to show if the room's new members have anything to replay. A worker's stored
+    /// event to the room waits for that read, because it may then not have to be withheld.
     pub(crate) fn is_probing(&self, room: &RoomKey, now: Instant) -> bool {
         self.rooms.get(room).is_some_and(|Room { waits, replays, .. }| {
             replays.unprobed.iter().filter_map(|key| waits.get(key)).any(|wait| wait.is_probing(now))
         })
     }
 
-    /// Whether a connection's output should wait for a read, because it would overtake events that need not be withheld.
+    /// Whether a connection's direct output must wait for a history read. If that read finds nothing to replay, it
+    /// releases withheld events, which the output must not overtake.
     pub(crate) fn holds_output(&self, key: ConnKey, now: Instant) -> bool {
         let rooms = self.by_connection.get(&key).filter(|_| self.budget.used() > 0);
         let mut waits = rooms.into_iter().flatten().filter_map(|room| self.get(room, key));
         waits.any(|wait| wait.is_probing(now) && wait.replay.as_ref().is_some_and(|it| !it.withheld.is_empty()))
     }
 
-    /// Takes a stored event from before a connection's join. Returns false if the connection awaits no replay.
+    /// Records an event from before a connection's join that was stored only afterwards, so that it is sent with the
+    /// replay. Returns false if the connection awaits no replay.
     pub(crate) fn note_late(&mut self, key: ConnKey, frame: &Frame, now: Instant) -> bool {
         let Some(past) = self.replay(&frame.room, key).map(|replay| replay.past) else { return false };
         let late = (past == Past::Overtaken && !self.is_full())
@@ -290,7 +301,8 @@ impl JoinWaits {
         true
     }
 
-    /// Removes the connections that have nothing to replay from `keys`, because they are about to receive a live event.
+    /// Removes from `keys` the connections that have nothing to replay, and records that they are about to receive a
+    /// live event.
     pub(crate) fn pass(&mut self, room: &RoomKey, keys: &mut Vec<ConnKey>) {
         keys.retain(|key| {
             let open = self.replay_mut(room, *key).filter(|replay| replay.has_no_past());
@@ -298,7 +310,8 @@ impl JoinWaits {
         });
     }
 
-    /// Adds an event to the waits of `keys`. Returns the sockets for which it is the first.
+    /// Withholds a live event from the connections `keys` until their replay of `room`. Returns the sockets for which
+    /// it is the first withheld event.
     pub(crate) fn withhold(
         &mut self,
         room: &RoomKey,
@@ -311,7 +324,8 @@ impl JoinWaits {
         self.add(room, keys, &event)
     }
 
-    /// Adds a broadcast to these waits of its rooms, each of which has a withheld event.
+    /// Queues a broadcast behind the events that are already withheld from the connections in `waiting`, listed by
+    /// room.
     pub(crate) fn hold_back(&mut self, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) {
         let event = self.keep(ByteString::new(), message, waiting.iter().map(|(_, keys)| keys.len()).sum(), now);
         let event = Rc::new(Withheld { is_in_several: waiting.len() > 1, ..event });
@@ -320,7 +334,7 @@ impl JoinWaits {
         }
     }
 
-    /// Whether an event that one wait has released is still in another wait of the connection.
+    /// Whether an event that one room's replay has released is still withheld from the connection for another room's.
     pub(crate) fn still_holds_back(&self, key: ConnKey, event: &Rc<Withheld>) -> bool {
         let rooms = self.by_connection.get(&key).filter(|_| event.is_in_several).into_iter().flatten();
         let mut withheld = rooms.filter_map(|room| self.replay(room, key)).flat_map(PendingReplay::withheld);
@@ -339,7 +353,7 @@ impl JoinWaits {
         first
     }
 
-    /// Ends a connection's wait for a replay. Returns that with its socket, if the socket had joined.
+    /// Removes a connection's pending replay of `room`. Returns the socket and the replay, if the socket had joined.
     pub(crate) fn take_replay(&mut self, room: &RoomKey, key: ConnKey) -> Option<(SocketRef, PendingReplay)> {
         let Room { waits, replays, .. } = self.rooms.get_mut(room)?;
         let wait = waits.get_mut(&key)?;
@@ -349,20 +363,21 @@ impl JoinWaits {
         Some((socket?, replay))
     }
 
-    /// The replays that end without a read. `hold` is `replay.hold`.
+    /// The pending replays that have timed out or have nothing to send, each with its result. `hold` is `replay.hold`.
     pub(crate) fn ended_replays(&self, hold: Duration, now: Instant) -> Vec<(RoomKey, ConnKey, ReplayResult)> {
         let results = self.iter().filter_map(|(room, key, wait)| Some((room, key, wait.replay_result(hold, now)?)));
         results.map(|(room, key, result)| (room.clone(), key, result)).collect()
     }
 
-    /// The connections in a room that have a replay, and may be sent it.
+    /// The connections in a room whose handlers have finished and that may have old events to receive, with their
+    /// replays.
     pub(crate) fn due(&self, room: &RoomKey, now: Instant) -> impl Iterator<Item = (ConnKey, &PendingReplay)> {
         let waits = self.rooms.get(room).into_iter().flat_map(|room| &room.waits);
         let due = waits.filter(move |(_, wait)| wait.is_due(now));
         due.filter_map(|(key, wait)| Some((*key, wait.replay.as_ref().filter(|replay| !replay.has_no_past())?)))
     }
 
-    /// The rooms that have a due replay and no read.
+    /// The rooms whose history must be read now: a member is ready for its replay, and no read is in flight.
     pub(crate) fn unread(&self, now: Instant) -> Vec<RoomKey> {
         let is_due = |wait: &Wait| wait.replay.is_some() && wait.is_due(now);
         let needs_read = |room: &Room| !room.replays.is_reading && room.waits.values().any(is_due);
@@ -383,7 +398,8 @@ impl JoinWaits {
         self.get_mut(room, key)?.replay.as_mut()
     }
 
-    /// Creates a withheld event that this many waits share, and charges its memory.
+    /// Creates a withheld event, and counts its memory towards `BYTES_MAX`. `waits` is the number of pending replays
+    /// that will share it.
     fn keep(&self, id: ByteString, message: Message<'_>, waits: usize, now: Instant) -> Withheld {
         let Message { frames, volatile, stored, source } = message;
         let _charge = self.budget.charge(size_of::<Withheld>() + frames.len() + waits * size_of::<Rc<Withheld>>());

@@ -1,9 +1,10 @@
-//! The joins that wait for the values of `replay.retain`, and the reads that fetch those values.
+//! The joins that wait for their room's *values*, and the reads that fetch those. A value is the room's latest event of
+//! one name in `replay.retain`.
 //!
 //! Invariants:
-//! - A wait lacks a name until its socket is sent an event of that name in the room, whether a live one or the value.
-//! - A wait gets only values whose read began after its handlers had finished.
-//! - A connection's waits end together, so that it receives the values of all its rooms oldest first.
+//! - A join awaits a name until its socket is sent an event of that name in the room, whether live or stored.
+//! - A join gets only values whose read began after the socket's handlers had finished.
+//! - A connection's joins stop waiting together, so that it receives the values of all its rooms oldest first.
 
 use std::{
     rc::Rc,
@@ -17,21 +18,24 @@ use mesh::room::RoomKey;
 use super::{JoinWaits, Wait, replays::Charge};
 use crate::{config::Replay, formats::conn_key::ConnKey, metrics::ReplayResult, shard::socket_ref::SocketRef};
 
-/// The time between two reads of a value that could not be read, or was not final.
+/// The delay before a retained event is read again, after a read that failed or may have been outdated.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long after a join a failed read is retried. That is longer than a failover.
+/// How long after a join a failed read of a retained event is retried. It is longer than a failover takes.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The longest time for which a value waits for those of the connection's other rooms, to be sent in order.
+/// The longest time for which a retained event is held until those of the connection's other rooms have been read, so
+/// that all can be sent oldest first.
 const ORDER_MAX: Duration = Duration::from_secs(1);
-/// The most waits of a shard. With `READS_MAX` reads in flight, it begins those of no further room.
+/// The most joins that may await retained events on one shard.
 const WAITS_MAX: usize = 1 << 17;
+/// While this many reads of retained events are in flight, a shard starts none for further rooms.
 const READS_MAX: usize = 256;
 
-/// A set of indexes in `replay.retain`.
+/// A bit set of event names. Bit `i` stands for the name at index `i` of `replay.retain`.
 pub(crate) type Names = u64;
 
 impl Wait {
-    /// The result with which the wait for values ends now, if it does. `is_complete`: the connection lacks no value.
+    /// The result with which this join stops waiting for retained events now, or `None` if it keeps waiting.
+    /// `is_complete` is set if the connection lacks no retained event in any of its rooms.
     fn values_result(&self, is_complete: bool, now: Instant) -> Option<ReplayResult> {
         match (self.lacking?, self.due) {
             (0, _) => (is_complete || self.began + PATIENCE <= now).then_some(ReplayResult::Sent),
@@ -41,9 +45,9 @@ impl Wait {
     }
 }
 
-/// An event with a retained name.
+/// An event whose name is in `replay.retain`.
 pub(crate) struct Value {
-    /// The index in `replay.retain`.
+    /// The index of the event's name in `replay.retain`.
     pub(crate) name: usize,
     pub(crate) time_us: u64,
     pub(crate) payload: Bytes,
@@ -57,25 +61,26 @@ impl Value {
     }
 }
 
-/// The newest event of one name in the room of a wait.
+/// A room's latest event of one name in `replay.retain`, as kept for one joining socket.
 #[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) value: Rc<Value>,
-    /// The socket has received this event. It gets it again if an older one of another room is sent later.
+    /// Whether the socket has received this event. It gets the event again if an older one of the same name, from
+    /// another room, is sent later.
     pub(crate) is_sent: bool,
     since: Instant,
 }
 
-/// The reads of a room's values.
+/// One batch of reads of a room's retained events, with one read for each event name.
 struct Round {
     began: Instant,
     pending: Names,
-    /// The names whose value is known, or known to be absent.
+    /// The event names whose latest event has been read, or is known not to exist.
     resolved: Names,
     values: Vec<Rc<Value>>,
 }
 
-/// What the waits for one room's values share.
+/// The state of reading one room's retained events, which all joins that await them share.
 #[derive(Default)]
 pub(super) struct RoomValues {
     round: Option<Round>,
@@ -92,29 +97,29 @@ impl RoomValues {
     }
 }
 
-/// What `WAITS_MAX` and `READS_MAX` limit.
+/// A shard's numbers of joins that await retained events and of reads in flight, for `WAITS_MAX` and `READS_MAX`.
 #[derive(Default)]
 pub(super) struct ValueCounts {
     waits: usize,
     reads: usize,
 }
 
-/// A read of one value that awaits its reply.
+/// A pending read of the retained event of one room and name. `log` is the hidden room that stores it.
 pub(crate) struct ValueRead {
     pub(crate) room: RoomKey,
-    /// The index in `replay.retain`.
+    /// The index of the event's name in `replay.retain`.
     pub(crate) name: usize,
     pub(crate) log: RoomKey,
 }
 
-/// The result of reading one value.
+/// The result of reading a room's retained event of one name.
 pub(crate) enum Read {
     Final(Option<Value>),
-    /// The read has failed, or a newer event is on its way.
+    /// The read must be repeated, because it failed or an event of that name is still in transit.
     Again,
 }
 
-/// The values of a connection's rooms, oldest first.
+/// The retained events of one connection's rooms, oldest first, each with its socket and room.
 pub(crate) type Delivery = Vec<(SocketRef, RoomKey, Found)>;
 
 impl JoinWaits {
@@ -122,7 +127,8 @@ impl JoinWaits {
         self.values.waits > 0
     }
 
-    /// Makes a join wait for the values of the first `names` names. Returns false if too many joins wait for values.
+    /// Records that a joining socket awaits the room's latest event for each name in `replay.retain`. `names` is the
+    /// length of that list. Returns false if `WAITS_MAX` joins already wait on this shard.
     pub(crate) fn await_values(&mut self, room: &RoomKey, key: ConnKey, names: usize) -> bool {
         if self.values.waits >= WAITS_MAX {
             return false;
@@ -134,7 +140,7 @@ impl JoinWaits {
         true
     }
 
-    /// Ends a connection's wait for the values of a room. Returns whether it was waiting.
+    /// Stops a connection from awaiting a room's retained events. Returns whether it was awaiting them.
     pub(crate) fn end_values(&mut self, room: &RoomKey, key: ConnKey) -> bool {
         let was_waiting = self.get_mut(room, key).is_some_and(|wait| {
             wait.found = Vec::new();
@@ -147,7 +153,8 @@ impl JoinWaits {
         was_waiting
     }
 
-    /// Records a live event to a room, which the connections that `is_excluded` selects do not receive.
+    /// Records a live event with a name in `replay.retain`, so that the room's new members no longer await the stored
+    /// one. Skips the connections that `is_excluded` selects, because they do not receive the event.
     pub(crate) fn note_live(
         &mut self,
         room: &RoomKey,
@@ -165,7 +172,8 @@ impl JoinWaits {
         }
     }
 
-    /// Takes the values that are to be sent, and ends the waits that need nothing more or have timed out.
+    /// Takes the retained events that are ready to be sent, grouped by connection. Also returns the result of each join
+    /// that stops waiting, because it lacks nothing more or has timed out.
     pub(crate) fn take_values(&mut self, now: Instant) -> (Vec<Delivery>, Vec<ReplayResult>) {
         let (mut due, mut ended) = (Vec::new(), Vec::new());
         for (key, rooms) in self.by_connection.iter().filter(|_| self.has_values()) {
@@ -199,7 +207,8 @@ impl JoinWaits {
         Rc::new(Value { _charge: Some(self.budget.charge(size_of::<Value>() + value.payload.len())), ..value })
     }
 
-    /// Begins a round in the rooms that have a due wait and that `may_read` accepts. Returns the names to read in each.
+    /// Begins a batch of reads in each room that `may_read` accepts and where a new member is ready for retained
+    /// events. Returns the event names that the caller must read in each room.
     pub(crate) fn begin_rounds(&mut self, may_read: impl Fn(&RoomKey) -> bool, now: Instant) -> Vec<(RoomKey, Names)> {
         let mut reads = Vec::new();
         for (name, room) in self.rooms.iter_mut().filter(|(name, room)| room.values.may_read(now) && may_read(name)) {
@@ -217,7 +226,8 @@ impl JoinWaits {
         reads
     }
 
-    /// Records the result of one read. After the room's last pending read, it passes the values to the room's waits.
+    /// Records the result of reading one retained event of the room `key`. After the last read of the batch, passes the
+    /// events to the joins that await them.
     pub(crate) fn complete_read(&mut self, key: &RoomKey, name: usize, read: Read, now: Instant) {
         let (is_final, value) = match read {
             Read::Final(value) => (true, value.map(|value| self.share(value))),
@@ -256,7 +266,7 @@ mod tests {
         Value::new(name, time_us, Bytes::new(), Vec::new())
     }
 
-    /// Adds a join that waits for this many values, and for no replay.
+    /// Adds a join that awaits the retained events of `names` event names, and no replay.
     fn join(waits: &mut JoinWaits, room: &RoomKey, socket: &SocketRef, names: usize, now: Instant) {
         waits.begin(room, socket.key, Duration::ZERO, now);
         assert!(waits.note_join(room, socket, false).is_some() && waits.await_values(room, socket.key, names));
@@ -267,7 +277,7 @@ mod tests {
         waits.complete_read(room, name, Read::Final(Some(event(name, time_us))), now);
     }
 
-    /// The time of each value that is taken, and whether its socket has it.
+    /// Calls `take_values`, and returns each event's time and whether its socket has already received it.
     fn taken(waits: &mut JoinWaits, now: Instant) -> Vec<(u64, bool)> {
         waits.take_values(now).0.concat().iter().map(|(_, _, it)| (it.value.time_us, it.is_sent)).collect()
     }

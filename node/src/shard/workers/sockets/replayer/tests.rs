@@ -1,4 +1,4 @@
-//! The events and the values that a released version has stored must still be sent.
+//! Tests that the replay events and retained events which a released version has stored can still be sent.
 //!
 //! Each fixture is the folder of `starling start --replay said` after SIGTERM, one file per line as `path hex`. The
 //! namespace and the room `lobby` each have three events. A fixture never changes.
@@ -20,10 +20,11 @@ use crate::{
 };
 
 const OF_0_6_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.6.0.txt"));
-/// It also ran with `--retain score`, and `lobby` got the values 1, 2 and 3.
+/// A store of release 0.7.0, which also ran with `--retain score`. `lobby` got `score` events with 1, 2 and 3.
 const OF_0_7_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.7.0.txt"));
 
-/// It ran only with `--retain score`. `lobby` got 1, 2 and 3, and the values of `closed` and the namespace were removed.
+/// A store whose retained events have timestamps, from a run with only `--retain score`. `lobby` got `score` events
+/// with 1, 2 and 3. The retained events of the room `closed` and of the namespace were deleted.
 const WITH_STAMPS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/values-with-stamps.txt"));
 
 /// Unpacks a fixture, and returns its folder and its stored frames.
@@ -34,7 +35,8 @@ fn open(fixture: &str) -> (TempDir, Vec<Frame>) {
         fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
         fs::write(dir.path().join(name), Vec::from_iter(bytes)).unwrap();
     }
-    // The generation is the time at which the node started, so nothing has expired by this clock.
+    // Open the store as of the time at which its node started, which the file `generation` holds, so that nothing has
+    // expired.
     let generation = fs::read_to_string(dir.path().join("generation")).unwrap();
     let written_ms = generation.split_whitespace().next().unwrap().parse().unwrap();
     let opened = persistence::open(Kind::Sled(Config::new(dir.path())), written_ms).unwrap();
@@ -81,7 +83,7 @@ fn the_stamps_and_removals_of_stored_values_are_read() {
     let (_dir, frames) = open(WITH_STAMPS);
     let [lobby, closed, everyone] = ["lobby", "closed", ""].map(|room| {
         let log = value_log::of(&RoomKey::new("/", room), "score");
-        // Only the stamps can restore the order.
+        // Reverse the frames, so that only their timestamps can show which is the newest.
         let reversed = Vec::from_iter(frames.iter().rev().filter(|frame| frame.room == log).cloned().map(Arc::new));
         assert!(reversed.len() > 1 && reversed[0].n > reversed[1].n);
         values::newest(&reversed).unwrap().clone()
