@@ -10,7 +10,7 @@
 //! | `transport` | Reads and writes a link's frames, on the thread of a shard |
 //! | `dispatch` | Handles each command, or routes it to the shards |
 //! | `batches` | Collects the commands for each shard that they concern |
-//! | `barrier` | Decides when a link waits for the shards to apply its bulk operations |
+//! | `barrier` | Decides when a link waits for the shards to apply its bulk joins, leaves and disconnects |
 //! | `removals` | Delays a link's operations until the bulk operations that precede them have been applied |
 //! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
 //! | `budget` | Bounds what a link has in progress |
@@ -22,7 +22,7 @@
 //! | `reach` | Reports the instances that some workers cannot reach |
 //! | `machines` | Ends the links of workers whose machine is gone |
 //! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
-//! | `pauses` | Reports a gap for the workers that have vanished during a pause of this node |
+//! | `pauses` | Closes the clients if a worker vanished while this node was paused, and broadcasts may be lost |
 //! | `stand_in` | Passes the shards the position of a worker without a link |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | The broadcasts of processes without clients |

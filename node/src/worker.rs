@@ -25,13 +25,13 @@
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
 //! | `replay` | The names of the events that are stored for a replay |
-//! | `retained`, `values` | The names of the retained events, and how their values are stored |
+//! | `retained`, `values` | The event names of `replay.retain`, and how a room's latest event of each name is stored |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `room_types` | The difference between the rooms 7 and "7" |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
 //! | `census` | Which workers have those keys, on all nodes |
-//! | `memberships` | A count of the memberships in the application's rooms |
+//! | `memberships` | Counts the sockets in the application's rooms |
 //! | `external` | Where the HTTP API and the Redis bridge have sent events |
 //! | `batch` | What a link passes to a shard |
 //! | `room_index` | Which shards may have members of a room |
@@ -84,8 +84,8 @@ pub(crate) mod verdict;
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
-/// The protocol revision that a node sends to workers and to the nodes that carry their links. With a lower one, they
-/// refuse the link or use fewer features.
+/// The revision of the worker protocol that this node announces to workers and to the nodes that carry their links. If
+/// it is lower than they expect, they refuse the link or use fewer features.
 pub(crate) const REVISION: u16 = 7;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.

@@ -44,7 +44,7 @@ use crate::{
 pub(crate) struct Coordinator {
     context: Arc<Context>,
     local: Arc<Rebalancer>,
-    /// Present in an automatic rebalance.
+    /// Why the cluster began this rebalance by itself. `None` if an operator requested it.
     motive: Option<Motive>,
 }
 
@@ -96,17 +96,17 @@ impl Coordinator {
             // The caller may have disconnected.
             let _ = reply.send(report.clone());
             if limit.is_none() {
-                // The tally has the result.
+                // The result can be ignored, because `run` also records it for the progress reports.
                 let _ = FollowUp::new(coordinator, &has, &plan, over_ms).run(report).await;
             }
         });
         begun.await.map_err(|_| "this node is stopping".to_owned())
     }
 
-    /// Makes this node the coordinator, with this tally.
+    /// Makes this node the coordinator of a new rebalance, whose progress `tally` records.
     ///
     /// # Errors
-    /// The progress of a rebalance that is running.
+    /// Another rebalance is running. The error is its progress report.
     async fn claim(&self, members: Vec<(NodeId, MemberLoad)>, tally: Tally) -> Result<(), RebalanceReport> {
         let running = self.progress(members, Balance::Look).await;
         self.local.rounds(|rounds| {
@@ -171,7 +171,8 @@ impl Coordinator {
         report
     }
 
-    /// Sends a command to one node.
+    /// Sends a rebalance command to one node, which may be this one. Returns its progress, or `None` without a valid
+    /// reply.
     async fn send_command(&self, node: NodeId, balance: Balance) -> Option<RebalanceProgress> {
         let context = &self.context;
         if let (Balance::Begin { target, limit, over_ms }, motive @ Some(_)) = (balance, self.motive) {

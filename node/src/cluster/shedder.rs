@@ -42,7 +42,8 @@ impl Shedder {
         }
         let shares =
             if count == usize::MAX { vec![usize::MAX; self.remaining.len()] } else { shares(&self.remaining, count) };
-        // In an automatic rebalance, a count of 0 would make a shard choose its candidates again.
+        // An automatic rebalance skips the shards that have nothing to close, because a count of 0 would make a shard
+        // select anew the connections that it may close.
         let is_automatic = self.motive.is_some();
         self.request(context, shares.into_iter().enumerate().filter(|(_, count)| *count > 0 || !is_automatic)).await
     }
@@ -52,7 +53,8 @@ impl Shedder {
         self.motive.is_some() && self.remaining.iter().all(|left| *left == 0)
     }
 
-    /// Requests the shards to close connections. `shares` has the index of each shard, with its count.
+    /// Requests the shards to close connections, and returns how many they closed. `shares` pairs each shard's index
+    /// with the number to close there.
     async fn request(&mut self, context: &Context, shares: impl Iterator<Item = (usize, usize)>) -> usize {
         let mut replies = Vec::new();
         let (reason, motive) = (self.reason, self.motive);

@@ -14,21 +14,23 @@ use crate::runtime::{
     rate::{Bucket, Rate},
 };
 
-/// The microseconds that a link may wait in each second, and in a burst.
+/// How long a link may wait for the shards to apply its bulk operations, in microseconds: per second, and in a burst.
 const MICROS_PER_SECOND: u64 = 250_000;
 const BURST_MICROS: u64 = 1_000_000;
-/// The least time that one wait is charged. Even a short wait ends a batch, which would make a long loop of joins and
-/// emits five times slower.
+/// Each wait for the shards counts as at least this long against the link's time budget. Even a short wait ends a
+/// batch, so unlimited short waits would make a long loop of joins and emits five times slower.
 const CHARGE_MIN: Duration = Duration::from_millis(1);
-/// The most time that one wait is charged, so that a stall of this node does not use up the allowance.
+/// Each wait for the shards counts as at most this long, so that a stall of this node does not use up the link's time
+/// budget.
 const CHARGE_MAX: Duration = Duration::from_millis(50);
 
-/// The barrier of one link.
+/// Decides whether one link waits for the shards to apply its bulk joins, leaves and disconnects before its next
+/// command.
 pub(super) struct Barrier {
-    /// `None` for a link that never waits.
+    /// Limits the share of time that the link spends waiting for the shards. `None` for a link that never waits.
     rate: Option<Rate>,
     allowance: Bucket,
-    /// The next flush has a bulk operation.
+    /// Whether the link must wait after it next sends its batches to the shards, because they include a bulk operation.
     is_due: bool,
 }
 
@@ -38,7 +40,8 @@ impl Barrier {
         Barrier { rate, allowance: Bucket::default(), is_due: false }
     }
 
-    /// Records that a shard is to receive a bulk operation. Returns false if the link would have to wait, but may not.
+    /// Records that a shard will receive a bulk operation. Returns false if the link should wait for it to be applied,
+    /// but has used up its time budget for waiting.
     pub(super) fn note_bulk(&mut self, now: Instant) -> bool {
         let Some(rate) = self.rate else { return true };
         self.is_due |= self.allowance.wait(rate, 1, now).is_zero();
@@ -49,7 +52,8 @@ impl Barrier {
         self.is_due
     }
 
-    /// Returns whether the present flush has to wait. [`Barrier::charge`] follows that wait.
+    /// Returns whether the link must wait for the shards to apply the batches just sent, and resets that flag. Call
+    /// [`Barrier::charge`] after the wait.
     pub(super) fn take_due(&mut self) -> bool {
         std::mem::take(&mut self.is_due)
     }

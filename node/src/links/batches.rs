@@ -52,7 +52,7 @@ pub(super) struct Batches<'a> {
     turn: Budget,
     deferred: Budget,
     sender: Sender<'a>,
-    /// The position of the last removal among the inputs.
+    /// The position of the last bulk join, leave or disconnect in the collected batches.
     removal: Option<u64>,
 }
 
@@ -60,7 +60,9 @@ impl<'a> Batches<'a> {
     pub(super) fn new(context: &'a Context, link: Arc<Link>, sender: Sender<'a>) -> Batches<'a> {
         let collected = context.shards.iter().map(|_| Collected::default()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
-        // A process applies its own bulk operations to its own sockets, and other links have no causal order.
+        // Only two kinds of link wait for their bulk operations: those that a node forwards in causal order, and local
+        // ones of an instance with several processes. A single process applies its bulk operations to its own sockets
+        // itself.
         let has_siblings = context.settings().config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
         let barrier = Barrier::new(sender.is_stamped() || (link.hello().is_own && has_siblings));
         let (unapplied, filled, removal) = (Unapplied::new(), Vec::new(), None);
@@ -104,10 +106,11 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Adds a bulk operation. If a late removal depends on a room that it changes, this closes the sockets that the
-    /// removal would now change.
+    /// Adds a bulk operation. If it changes a room that a timed-out bulk operation of another worker or emitter names,
+    /// also closes the sockets that the timed-out one would now affect.
     pub(super) async fn push_bulk(&mut self, bulk: Arc<Bulk>) {
-        // While this function holds the operation, no other link counts it as applied.
+        // Keep `bulk` alive until this function returns, because other links count it as applied once its last
+        // reference is dropped.
         self.push_shared(&Shared::Bulk(bulk.clone()));
         for (source, overtaken) in self.context.workers.causes().affected_by(self.link.hello().source(), &bulk) {
             self.flush().await;
@@ -115,7 +118,8 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Waits until the shards have applied the earlier bulk operations. Must precede what can trigger a handler.
+    /// Waits until the shards have applied this link's earlier bulk operations, if the barrier requires it. Call it
+    /// before any command that can trigger an application's handler.
     pub(super) async fn await_bulk_operations(&mut self) {
         if self.barrier.is_due() {
             self.flush().await;
@@ -155,7 +159,8 @@ impl<'a> Batches<'a> {
     pub(super) async fn take_share(&mut self, budget: &Budget, amount: usize) -> Share {
         if !budget.has(amount) {
             self.flush().await;
-            // The wait can last as long as a failover, which must not hold up the other links.
+            // Waiting for the budget can take as long as a failover. Mark this link as idle, so that links which depend
+            // on its operations time out soon.
             self.sender.set_busy(false);
         }
         budget.take(amount).await
@@ -183,7 +188,8 @@ impl<'a> Batches<'a> {
         }
         if self.barrier.take_due() {
             let began = clock::now();
-            // The whole budget is free once every shard has ended the event-loop iteration that received its batch.
+            // Taking the whole budget waits until every shard has finished the event-loop iteration in which it
+            // received its batch.
             self.turn.take(TURN_BYTES).await;
             self.barrier.charge(began, clock::now());
         }

@@ -16,7 +16,7 @@ impl Budget {
         Budget::shared(Arc::new(Semaphore::new(size)), size)
     }
 
-    /// For a resource of `size` that all links share.
+    /// Creates a budget from a semaphore that all links share. `size` is its total number of permits.
     pub(super) fn shared(free: Arc<Semaphore>, size: usize) -> Budget {
         Budget { free, size }
     }

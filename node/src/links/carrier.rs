@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `outbox` | The bytes that wait for one peer, and when they are due |
 //! | `outlet` | Writes an outbox to its stream |
-//! | `stamper` | Names the operations of other senders that precede the worker's |
+//! | `stamper` | Lists the operations of other workers and emitters that causally precede this worker's |
 //! | `task` | One carried link from its dial to its end |
 //!
 //! Invariants:
@@ -156,12 +156,14 @@ impl Carrier {
         Ok(())
     }
 
-    /// Puts a stamp before this read's first frames for all links. No frames of an earlier read are still pending.
+    /// Queues the worker's causal dependencies for all peers, at most once per read from the worker. They precede that
+    /// read's frames, because no frames of an earlier read are still pending.
     fn stamp_all(&mut self) {
         self.stamper.stamp_all(self.context.workers.causes(), &mut self.shared);
     }
 
-    /// Stamps the frames for one link, if they need that.
+    /// Sends the worker's causal dependencies ahead of frames that go to a single peer. Only `HELLO` and `RELAY` frames
+    /// need that.
     fn stamp_before(&mut self, link: u32, frames: &[u8]) {
         if envelope::is_hello(frames) {
             // Only the other links get this stamp. It names operations that the new link's node may never receive.

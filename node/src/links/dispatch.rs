@@ -127,7 +127,8 @@ impl<'a> Dispatcher<'a> {
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
     pub(super) async fn dispatch(&mut self, command: Command, bytes: usize) -> Result<(), ProtocolError> {
         self.batches.sender().set_busy(true);
-        // A stamp can come between a position and its frame.
+        // Handle causal dependencies first and keep `self.position`, because they can arrive between a `POSITION` frame
+        // and the operation that it numbers.
         if let Command::After(stamp) = command {
             self.await_causes(stamp).await;
             return Ok(());
@@ -163,10 +164,11 @@ impl<'a> Dispatcher<'a> {
         Ok(())
     }
 
-    /// Pauses the link until the shards have been sent the operations that a stamp names.
+    /// Pauses the link until the shards have been sent the causally earlier operations that `stamp` lists.
     async fn await_causes(&mut self, mut stamp: Stamp) {
         let (context, sender) = (self.context, self.batches.sender());
-        // A stamp before the end of a resend could name the effects of the resent operations.
+        // Do not wait while the worker resends old operations. `stamp` could list their own effects, which in turn wait
+        // for them.
         let is_resending = matches!(self.link.hello().start, Start::Continued { upto, .. } if sender.position() < upto);
         if !sender.is_stamped() || is_resending || !context.workers.is_complete() {
             return;
@@ -179,7 +181,8 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Pauses the link until these removals have taken effect, or the sockets that they change have been closed.
+    /// Pauses the link until the bulk joins, leaves and disconnects in `causes` have been applied, or have timed out
+    /// and the sockets that they affect have been closed.
     async fn await_removals(&mut self, mut causes: Stamp) {
         removals::retain_outstanding(self.context, &mut causes);
         if !causes.is_empty() {
@@ -189,12 +192,12 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Records that the link has no unread input beyond the next commands.
+    /// Records that the link has caught up with its input, which resets its total time spent waiting for causal order.
     pub(super) fn note_drained(&mut self) {
         self.batches.sender().note_drained();
     }
 
-    /// Names the node whose emitters the link serves.
+    /// Records which node's emitters send on this link, so that their delays are charged to that node.
     pub(super) fn set_node(&mut self, node: NodeId) {
         self.batches.sender().set_node(node);
     }
@@ -345,7 +348,8 @@ impl<'a> Dispatcher<'a> {
         self.batches.push_shared(&Shared::Stop(clock::now() + window));
     }
 
-    /// Stores an emitter's broadcast as a value, or removes the value, if its name is retained.
+    /// If `replay.retain` lists the event, stores an emitter's broadcast as the retained event of its rooms. A
+    /// broadcast with exceptions deletes the retained event instead.
     pub(super) async fn retain_emitted(&mut self, broadcast: &Broadcast) {
         if let Some(retaining) = &self.retaining {
             retaining.retain_emitted(broadcast, &mut self.batches).await;
@@ -374,7 +378,7 @@ impl<'a> Dispatcher<'a> {
     }
 }
 
-/// Adds a link to the senders that stamps can name.
+/// Registers a link for causal ordering, so that other links can wait for its operations.
 fn register<'a>(context: &'a Context, link: &Link, is_stamped: bool) -> Sender<'a> {
     let hello = link.hello();
     let sender = context.workers.causes().link(hello.source(), link.reached().position(), is_stamped);

@@ -19,7 +19,7 @@ pub(super) fn record(node: &NodeState, link: &Link, timings: Timings, batches: &
     if timings.is_probe_reply() {
         link.wait().end_probe(clock::now());
     }
-    // Use the names of the metric's rows, which are safe as label values.
+    // Take the event names from the metrics table, because those are safe to use as label values.
     let rows: Vec<_> = timings.running_times().map(|(name, time)| (node.metrics.events.find(name), time)).collect();
     link.wait().note_handlers(rows.iter().map(|(row, time)| (row.name(), *time)), clock::now());
     for name in timings.unhandled().filter(|name| !name.is_empty()) {

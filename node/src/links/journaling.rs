@@ -71,7 +71,8 @@ fn entry_of(command: &Command) -> Option<(&str, Entry)> {
         }
         _ => return None,
     };
-    // An event that a worker has selected by its name may never be stored in its room.
+    // A publish for a replay does not count as a marker of a stored message. The worker chose it by event name alone,
+    // so it may never be stored in its room.
     let is_marker = matches!(command, Command::Publish(Publish { is_for_replay: false, .. }));
     let entry = Entry::new(&target.rooms, &target.except, effect);
     Some((&target.namespace, Entry { types: target.types.clone(), local: target.local, is_marker, ..entry }))

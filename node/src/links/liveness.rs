@@ -17,11 +17,11 @@ use crate::{
     worker::{command::Hello, event::Event, link::Link},
 };
 
-/// A worker avoids a node that has missed a few of these pings.
+/// How often the node pings a worker. A worker avoids a node from which a few pings in a row are missing.
 const PING_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval for a worker that only broadcasts to this node. The number of such links grows with the cluster.
 const FOREIGN_PING_INTERVAL: Duration = Duration::from_millis(500);
-/// A ping that is this late shows a stall of this node.
+/// If the ping timer fires this late, this node counts as having stalled.
 const STALL_MIN: Duration = Duration::from_millis(40);
 /// A worker sends `PING` every 2 s.
 pub(super) const PING_MISSED_AFTER: Duration = Duration::from_secs(3);
@@ -56,7 +56,8 @@ pub(super) fn ping_interval(node: &NodeState, worker: &Hello) -> Duration {
     if node.is_only_node_of(worker) { IDLE_TICK } else { PING_INTERVAL }
 }
 
-/// Sends `PING` and `PROBE`, and records the silence of a carried link. The reader of any other link does that itself.
+/// Sends periodic `PING` and `PROBE` frames on a worker's direct link, whose reader detects the worker's silence. If
+/// another node forwards the link, this function detects the silence itself, and sends no `PROBE`.
 pub(super) async fn watch(node: &NodeState, link: &Link) -> ! {
     if let Some(carrier) = link.hello().carrier {
         watch_carried(node, link, PeerSilence::new(carrier)).await;
@@ -66,7 +67,8 @@ pub(super) async fn watch(node: &NodeState, link: &Link) -> ! {
         let wait = until_tick(if link.only_broadcasts() { interval.max(FOREIGN_PING_INTERVAL) } else { interval });
         let due = clock::now() + wait;
         sleep(wait).await;
-        // This runs before the link's reader, in the same task.
+        // Record a stall before the worker's next frames are read. That order holds because the link's reader runs
+        // later in the same task.
         if clock::now() >= due + STALL_MIN && node.carries_links_of(link.hello()) {
             node.workers.causes().note_stall();
         }

@@ -27,7 +27,7 @@ use crate::{
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "worker-machine";
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The interval while a peer has stopped running, or has not replied to a new request.
+/// The shorter polling interval, used while a known peer has stopped running or has yet to report its machine again.
 const QUICK_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A worker that falls silent later than this after a node went down has outlived that node.

@@ -1,4 +1,4 @@
-//! Reports a gap for the senders that have vanished while this node was paused, if no peer knows what they had sent.
+//! Closes the clients if a worker or emitter vanished while this node was paused, and no peer knows what it had sent.
 //!
 //! An instance that stops does not wait for a silent node, which then lacks its last operations. `absence` fetches them
 //! from a *witness*, which is a peer that has been running since before the pause. A cluster of two has none left.
@@ -26,12 +26,14 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The other nodes stop waiting for one that has been silent for this long.
+/// The shortest freeze of this node in which it can miss operations, because other nodes stop waiting for a node that
+/// is silent this long.
 const PAUSE_MIN: Duration = Duration::from_millis(1_500);
-/// After a pause, the mesh reaches a running peer again within this time.
+/// How long to wait for a peer's reply after this node was frozen. The mesh reaches a running peer again within this
+/// time.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Watches for pauses of this node. Never returns.
+/// Detects that this node's process was frozen, and then checks whether it has missed broadcasts. Never returns.
 pub(crate) async fn watch(context: &Context) {
     if context.mesh.is_none() || !context.settings().config.workers.enabled {
         return pending().await;
@@ -46,7 +48,7 @@ pub(crate) async fn watch(context: &Context) {
             doubt.consult(context).await;
         }
         next_tick(INTERVAL).await;
-        // The monotonic clock stands still while a virtual machine is suspended.
+        // Use the wall clock too, because the monotonic clock stands still while a virtual machine is suspended.
         let elapsed = (clock::now() - began).max(Duration::from_millis(clock::wall_ms().saturating_sub(began_ms)));
         if elapsed >= limit && !peers.is_empty() {
             doubt.get_or_insert_with(|| Doubt::new(peers)).add(links.into_iter().chain(context.workers.links()));
@@ -57,12 +59,13 @@ pub(crate) async fn watch(context: &Context) {
     }
 }
 
-/// The senders of which this node may lack operations since a pause.
+/// The workers and emitter feeds whose operations this node may have missed while it was frozen, and the peers that can
+/// tell.
 struct Doubt {
     witnesses: Vec<Peer>,
-    /// By id, each with its last link.
+    /// The most recent link of each such worker or emitter feed, by its id.
     senders: BTreeMap<String, Arc<Link>>,
-    /// When the pause ended, or a witness last replied.
+    /// When this node resumed running, or one of `witnesses` last replied.
     since: Instant,
 }
 
@@ -76,7 +79,8 @@ impl Doubt {
         self.since = clock::now();
     }
 
-    /// Queries the witnesses, and drops the senders of which this node has as many operations as they have.
+    /// Queries the peers that were running before this node froze. Stops tracking each worker or emitter feed of which
+    /// no such peer has more operations than this node.
     async fn consult(&mut self, context: &Context) {
         let running = directory::peers(context).into_iter().filter(|peer| self.witnesses.contains(peer));
         let replies = join_all(running.map(|peer| audit::heads(context, peer.0))).await;
@@ -90,8 +94,9 @@ impl Doubt {
         }
     }
 
-    /// Reports a gap for each sender without a link, if no witness has replied in time. A sender that responds on a
-    /// link has resent what this node lacked.
+    /// If no peer has replied within `WITNESS_TIMEOUT`, assumes that operations of each tracked worker without a link
+    /// are lost, and closes the clients. A worker that responds on a link is no longer tracked, because it has resent
+    /// what this node lacked.
     fn expire(&mut self, context: &Context) {
         if clock::now() < self.since + WITNESS_TIMEOUT {
             return;
@@ -104,7 +109,7 @@ impl Doubt {
                 worker = id,
                 "a worker has vanished while this node was paused, and no peer knows its broadcasts"
             );
-            // The position beyond the last known one keeps a session from recovering across the gap.
+            // Report one more operation than this node knows of, so that no session can be recovered across the loss.
             absence::report_gap(context, id, link.reached().position() + 1);
             false
         });

@@ -39,7 +39,7 @@ thread_local! {
     static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread has read a carried link since the last call.
+/// Whether this thread has read from a worker link that another node forwards over QUIC, since the last call.
 pub(crate) fn take_has_read() -> bool {
     HAS_READ.take()
 }

@@ -64,8 +64,8 @@ fn missing_links(nodes: &[NodeWorkers]) -> BTreeSet<(u16, String)> {
     missing
 }
 
-/// Describes the longest queueing delay among the workers that lack a link. That delay keeps a worker from learning of
-/// a new node.
+/// Describes the longest queueing delay among the workers that lack a link to some node, if it is high. It is a likely
+/// cause, because an overloaded worker learns of a new node late.
 fn overload(nodes: &[NodeWorkers], missing: &BTreeSet<(u16, String)>) -> Option<String> {
     let lacking = nodes.iter().flat_map(|node| &node.workers).filter(|it| missing.iter().any(|(_, id)| *id == it.id));
     let worker = lacking.max_by_key(|worker| worker.wait_ms)?;

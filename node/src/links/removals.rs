@@ -37,11 +37,13 @@ use crate::{
     },
 };
 
-/// How long to request the removals from the peers. If none has listed them by then, any socket may be concerned.
+/// How long to keep requesting missing bulk joins, leaves and disconnects from the peers. If no peer has supplied them
+/// by then, any socket may be affected.
 const REQUESTS_MAX: Duration = Duration::from_secs(5);
 const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Sends a removal to the workers that can learn of its effects through this node.
+/// Announces a bulk join, leave or disconnect to the other workers that can observe its effects through this node. They
+/// then list it as a causal dependency of their next operation.
 pub(super) fn announce(context: &Context, removal: Cause) {
     let serves_foreign = context.settings().config.workers.route_by.is_some();
     let is_concerned = |link: &&Arc<Link>| {
@@ -50,7 +52,8 @@ pub(super) fn announce(context: &Context, removal: Cause) {
     context.workers.links().iter().filter(is_concerned).for_each(|link| link.send(Event::Removals(&[removal])));
 }
 
-/// Sends the recent removals to a worker whose link has just been registered.
+/// Sends a newly linked worker the positions of the recent bulk joins, leaves and disconnects of other workers and
+/// emitters.
 pub(super) fn greet(context: &Context, link: &Link) {
     let removals = context.workers.causes().removals(link.hello().source());
     if link.hello().removals && !removals.is_empty() {
@@ -58,7 +61,8 @@ pub(super) fn greet(context: &Context, link: &Link) {
     }
 }
 
-/// Compares this node's removals with those of its peers whenever a shard needs that. Never returns.
+/// Whenever a shard requests it, fetches the positions of the peers' latest bulk joins, leaves and disconnects, and
+/// waits until this node has caught up with them. Never returns.
 pub(crate) async fn watch(context: &Context) {
     loop {
         context.workers.removal_check().wanted().await;
@@ -71,7 +75,8 @@ pub(crate) async fn watch(context: &Context) {
     }
 }
 
-/// Repeats the request until a peer replies. None may do so just after this node has been paused or cut off.
+/// Requests the positions of the latest bulk operations from the peers, until one replies. It retries because no peer
+/// may be reachable just after this node was frozen or partitioned.
 async fn request_latest(context: &Context) -> Stamp {
     loop {
         match audit::last_removals(context).await {
@@ -81,14 +86,15 @@ async fn request_latest(context: &Context) -> Stamp {
     }
 }
 
-/// Completes when none of the removals that a peer has named is outstanding.
+/// Completes when each bulk join, leave or disconnect in `removals`, which a peer has listed, has been applied or has
+/// timed out.
 pub(super) async fn await_named(context: &Context, mut removals: Stamp) {
     let mut lag = Duration::ZERO;
     retain_outstanding(context, &mut removals);
     await_all(context, removals, &mut lag).await;
 }
 
-/// Keeps the removals that are outstanding on this node.
+/// Keeps in `removals` only the bulk joins, leaves and disconnects that this node must still wait for.
 pub(super) fn retain_outstanding(context: &Context, removals: &mut Stamp) {
     let causes = context.workers.causes();
     removals.retain(|&(source, position)| {
@@ -102,7 +108,8 @@ pub(super) fn retain_outstanding(context: &Context, removals: &mut Stamp) {
     });
 }
 
-/// Completes when none of these removals is outstanding. `lag` is how far the waiting link is behind.
+/// Completes when each bulk operation in `removals` has been applied, or has timed out and the sockets that it affects
+/// have been closed. `lag` accumulates the caller's waiting time.
 pub(super) async fn await_all(context: &Context, removals: Stamp, lag: &mut Duration) {
     let causes = context.workers.causes();
     for removal in removals {
@@ -118,7 +125,8 @@ pub(super) async fn await_all(context: &Context, removals: Stamp, lag: &mut Dura
     }
 }
 
-/// Closes the sockets that a sender's outstanding removals would change.
+/// Gives up waiting for the bulk operations of `source` up to `position`. Fetches the missing ones from the peers, and
+/// closes the sockets that they would change.
 async fn settle(context: &Context, (source, position): Cause) {
     let causes = context.workers.causes();
     let Some(Standing { has_linked, passed, reached, .. }) = causes.standing(source) else { return };
@@ -128,7 +136,8 @@ async fn settle(context: &Context, (source, position): Cause) {
         Some((position, Vec::new()))
     } else {
         let request = request_missed(context, (source, position), after, is_known);
-        // If neither this node nor a peer knows the sender, it ended before they started.
+        // If this node has never seen `source` and no peer supplies its operations, it ended before these nodes
+        // started, so nothing is missing.
         timeout(REQUESTS_MAX, request).await.ok().or((!is_known).then(|| (position, Vec::new())))
     };
     let upto = missed.as_ref().map_or(position, |(upto, _)| *upto);
@@ -149,13 +158,15 @@ async fn settle(context: &Context, (source, position): Cause) {
     causes.settle((source, upto));
 }
 
-/// Closes the sockets that these removals of a sender would change now, or all if they are unknown.
+/// Makes the shards close the sockets that these bulk operations of `source` would change now. With `None`, for
+/// operations that are unknown or too many, all sockets are closed.
 pub(super) fn close_concerned(context: &Context, source: u64, bulks: Option<&Arc<[Arc<Bulk>]>>) {
     let link = context.workers.links().iter().find(|link| link.hello().source() == source).map(|link| link.id());
     context.send_to_shards(|| WorkerMessage::Overdue(link, bulks.cloned()));
 }
 
-/// The removals after the position `after`, and the position up to which they are complete.
+/// Requests a worker's or emitter's bulk operations after the position `after` from the peers, retrying until a reply
+/// includes `removal`. Returns the position up to which the list is complete, and the list.
 async fn request_missed(context: &Context, removal: Cause, after: u64, is_known: bool) -> (u64, Vec<Arc<Bulk>>) {
     let (sender, position) = (id_of(removal.0), removal.1);
     loop {
@@ -175,7 +186,8 @@ async fn request_missed(context: &Context, removal: Cause, after: u64, is_known:
     }
 }
 
-/// Keeps this node's journal from recovering a session that a removal selects, because the journal lacks that removal.
+/// Prevents the recovery of the sessions that a timed-out bulk operation selects, because this node's journal lacks
+/// that operation.
 fn prevent_recovery(context: &Context, Bulk { target, action, .. }: &Bulk) {
     let journal = context.workers.journal();
     let rooms = match action {
@@ -187,7 +199,8 @@ fn prevent_recovery(context: &Context, Bulk { target, action, .. }: &Bulk) {
     }
 }
 
-/// This node's position in the operations of a sender without a link. A node that started later has that of its peers.
+/// This node's position in the operations of a worker or emitter feed that is not linked now. A node that started after
+/// it has adopted the position of its peers.
 fn absent_position(context: &Context, source: u64) -> Option<u64> {
     context.workers.continuity().position_of(&id_of(source))
 }

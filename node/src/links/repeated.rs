@@ -2,7 +2,8 @@
 
 use crate::{config::NodeConfig, runtime::clock, state::NodeState, worker::command::Broadcast};
 
-/// The bytes of a link's first broadcasts that are examined. After those the check costs nothing.
+/// How many bytes of a link's first broadcasts are checked for duplicates from other workers. Later broadcasts are not
+/// checked, so they cost nothing.
 const BYTES_MAX: usize = 2 << 20;
 /// What a broadcast counts in addition to its packet.
 const BROADCAST_BYTES: usize = 128;

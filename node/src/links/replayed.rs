@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-/// Whether an emitter's broadcast is stored for a replay, or as a value.
+/// Whether an emitter's broadcast is stored, either for a replay or as its room's retained event.
 pub(super) fn is_stored(context: &Context, broadcast: &Broadcast) -> bool {
     let settings = context.settings();
     let room = broadcast.target.rooms.first().map_or(EVERYONE.into(), |room| rooms::escape(room));
@@ -28,7 +28,8 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
         Command::Broadcast(broadcast) | Command::RemoveValue(broadcast) => {
             (&broadcast.packet, &|| obstacle(context, broadcast))
         }
-        // It excepts only its sender, and the sockets that the worker has served itself.
+        // Exceptions do not prevent storing here, because such a publish excepts only the emitting socket and the
+        // sockets to which the worker has sent the event itself.
         Command::Publish(publish) if publish.is_for_replay => (&publish.broadcast.packet, &|| {
             obstacle(context, &publish.broadcast).filter(|why| *why != Unstored::Excepted)
         }),
@@ -42,7 +43,8 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
     if let Some(index) = replay::index_of(config, packet.frames()).filter(|index| names.is_active(*index)) {
         why().into_iter().for_each(|why| names.explain(&config.events[index], why));
     } else if let Some(index) = retained::index_of(config, packet.frames()) {
-        // Only the worker's `RETAIN` shows whether a broadcast excepts more than its sender.
+        // Warn about exceptions only for a `RETAIN` frame that deletes the retained event. Only that frame shows that
+        // the broadcast excepts more than the emitting socket.
         let applies = |why: &Unstored| match why {
             Unstored::OneSocket | Unstored::Local | Unstored::Acks => true,
             Unstored::Excepted => is_removal,

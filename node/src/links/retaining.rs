@@ -1,9 +1,9 @@
 //! Stores the broadcasts that `replay.retain` names as the *values* (newest events) of their rooms.
 //!
-//! Every node records each such broadcast. One node, which the sender chooses, also stores it in each of its rooms or
-//! removes their values.
+//! Every node notes that it has received such a broadcast. One node, which the worker or emitter chooses, also stores
+//! it for each of its rooms, or deletes the rooms' retained events.
 //!
-//! Invariant: a write uses no budget of its link, so an owner that does not reply delays no command.
+//! Invariant: these writes use no budget of their link, so a room's owner that does not reply delays no command.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,21 +27,25 @@ use crate::{
     },
 };
 
-/// What a request is charged until its reply.
+/// The bytes that a worker's request to store a retained event counts against the write budget, until it is answered.
 const REQUEST_BYTES: usize = 64;
-/// The most sockets that a value excepts: its sender, and those that its worker has served itself.
+/// The most sockets that a broadcast may except and still be retained. The exceptions are the emitting socket, and
+/// those to which the worker has sent the event itself.
 const EXCEPT_MAX: usize = 200;
-/// The time between two rounds of checks, and the most logs of one round.
+/// How often the node checks that received retained events have been stored, and the most checks that it starts each
+/// time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CHECKS_MAX: usize = 512;
 
-/// Makes the shards check the logs whose last event may never be stored. Never returns.
+/// Periodically makes the shards check that the retained events which this node has received were also stored, where
+/// the write may have been lost. Never returns.
 pub(crate) async fn watch(context: &Context) {
     if context.settings().config.replay.retain.is_empty() {
         return std::future::pending().await;
     }
     let values = context.workers.values();
-    // Stored events from before this node's start will never arrive here, so no read should wait for them.
+    // Broadcasts from before this node's start will never arrive here, so no read of a retained event should wait for
+    // them.
     values.seen().note_missed(values.now_us());
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -52,13 +56,14 @@ pub(crate) async fn watch(context: &Context) {
     }
 }
 
-/// The log of one of a broadcast's rooms. `foreign` excepts the members with the other room type, as "7" for 7.
+/// Where a broadcast is retained for one of its rooms. `log` is the hidden room that stores the event. `foreign` is an
+/// `except` entry for the members that joined with the other type, such as "7" instead of 7.
 struct Target {
     log: RoomKey,
     foreign: Option<ByteString>,
 }
 
-/// The retained events of one link.
+/// Records and stores the broadcasts of one link whose events are in `replay.retain`.
 pub(super) struct Retaining<'a> {
     context: &'a Context,
     link: Arc<Link>,
@@ -66,7 +71,7 @@ pub(super) struct Retaining<'a> {
 }
 
 impl<'a> Retaining<'a> {
-    /// Returns `None` if no name is retained.
+    /// Returns `None` if `replay.retain` is empty.
     pub(super) fn new(context: &'a Context, link: &Arc<Link>) -> Option<Retaining<'a>> {
         if context.settings().config.replay.retain.is_empty() {
             return None;
@@ -78,8 +83,9 @@ impl<'a> Retaining<'a> {
         Some(Retaining { context, link: link.clone(), budget: Budget::shared(values.free().clone(), PENDING_BYTES) })
     }
 
-    /// Records a broadcast that is not a `PUBLISH`, and has its logs checked later. Its sender does not retry the
-    /// request to store it, and a worker of 0.7.0 makes none.
+    /// Records that this node has received a plain broadcast of a retained event, and schedules a check that it was
+    /// stored. The check is needed because a worker sends the separate `RETAIN` frame only once, and a worker of
+    /// release 0.7.0 sends none.
     pub(super) fn note(&self, broadcast: &Broadcast) {
         let targets = self.targets(broadcast);
         if !targets.is_empty() {
@@ -87,14 +93,16 @@ impl<'a> Retaining<'a> {
         }
     }
 
-    /// Handles a `RETAIN`.
+    /// Handles a worker's `RETAIN` frame: stores the broadcast as the retained event of its rooms if `is_value`, and
+    /// otherwise deletes their retained event.
     pub(super) async fn retain(&self, broadcast: &Broadcast, is_value: bool, batches: &mut Batches<'_>) {
         let targets = self.targets(broadcast);
         let stamp = self.note_event(&targets, EventKey::of_content(broadcast.packet.frames()), None);
         self.store(targets.into_iter().map(|target| (target, stamp)), broadcast, is_value, batches).await;
     }
 
-    /// Stores an emitter's broadcast that is not a `PUBLISH`, after this node has delivered it.
+    /// Stores an emitter's plain broadcast as the retained event of its rooms, after this node has delivered it. A
+    /// broadcast with exceptions deletes their retained event instead.
     pub(super) async fn retain_emitted(&self, broadcast: &Broadcast, batches: &mut Batches<'_>) {
         let event = EventKey::of_content(broadcast.packet.frames());
         let stamped = |target| self.stamp_of_earlier(&target, event).map(|stamp| (target, stamp));
@@ -102,7 +110,8 @@ impl<'a> Retaining<'a> {
         self.store(targets, broadcast, broadcast.target.except.is_empty(), batches).await;
     }
 
-    /// Makes a broadcast the value of each target, or else removes those values.
+    /// Stores a broadcast as the retained event of each target room if `is_value`, and otherwise deletes that retained
+    /// event.
     async fn store(
         &self,
         targets: impl Iterator<Item = (Target, Stamp)>,
@@ -116,7 +125,8 @@ impl<'a> Retaining<'a> {
         }
     }
 
-    /// Records a `PUBLISH`, and stores it if it requests that. Returns false if it is not a retained event.
+    /// Handles a `PUBLISH` frame of a retained event: records its arrival, and stores it if the frame requests that.
+    /// Returns false if the event is not retained in its room.
     pub(super) async fn publish(&self, publish: &Publish, batches: &mut Batches<'_>) -> bool {
         let (Publish { number, broadcast, .. }, hello) = (publish, self.link.hello());
         let Some(target) = self.targets(broadcast).pop() else { return false };
@@ -171,7 +181,8 @@ impl<'a> Retaining<'a> {
         stamp
     }
 
-    /// The stamp of an event that this node has received before, or `None` if another has followed it.
+    /// The timestamp with which this node recorded `event` for `target`, or a new one if it has no record. `None` if
+    /// the last recorded event is a different one, which supersedes `event`.
     fn stamp_of_earlier(&self, target: &Target, event: EventKey) -> Option<Stamp> {
         let last = self.context.workers.values().seen().last(&target.log);
         Some(last.unwrap_or_else(|| self.new_stamp(event))).filter(|stamp| stamp.event == Some(event))
@@ -181,8 +192,8 @@ impl<'a> Retaining<'a> {
         broadcast.packet.frames().len() > self.context.settings().session.max_payload
     }
 
-    /// Creates the write for a broadcast. It removes the value if there is no `id`, or the broadcast is not for the
-    /// whole room.
+    /// Creates the write that stores a broadcast as a room's retained event. The write deletes the retained event
+    /// instead if `id` is `None`, or the broadcast is too large or not for the whole room.
     async fn write(
         &self,
         Target { log, foreign }: Target,
@@ -196,7 +207,7 @@ impl<'a> Retaining<'a> {
             except.len() <= EXCEPT_MAX && except.iter().all(|name| self.context.locate_socket(name).is_some());
         let content = id.filter(|_| is_for_room && !self.is_too_large(broadcast)).map(|id| Content {
             id,
-            // Copies, because the stored frame must not keep the link's read buffer alive.
+            // Copy the names, because the stored frame must not keep the link's read buffer alive.
             except: foreign.into_iter().chain(except.iter().map(|name| ByteString::from(&**name))).collect(),
             payload: broadcast.packet.frames().clone(),
         });

@@ -265,7 +265,8 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
             "nodes": directory.nodes(),
             "workers": ids(|_| true),
             "own": ids(|hello| hello.is_own),
-            // A worker of 0.7.0 holds the sessions itself unless this lists all workers.
+            // `revised` must list all workers. Otherwise a worker of release 0.7.0 keeps recovery sessions in its own
+            // memory.
             "revised": ids(|_| true),
             "guarded": context.workers.facts().is_guarded(),
             "draining": draining,

@@ -145,7 +145,8 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
                     shard.context().free_memory(clock::now());
                 }
                 if is_scarce || is_exhausted {
-                    // The connections that were shed have to close before a burst takes what remains.
+                    // Yield, so that the connections just chosen for closing release their resources before a burst of
+                    // new ones takes the rest.
                     tokio::task::yield_now().await;
                 }
             }

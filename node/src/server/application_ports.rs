@@ -13,7 +13,7 @@ use crate::{
     state::application::ports::{ApplicationPort, ApplicationPorts},
 };
 
-/// One shard's handle of those ports.
+/// One shard's listeners on the ports at which the node listens in the application's place.
 pub(super) struct ApplicationListener {
     changes: watch::Receiver<Vec<ApplicationPort>>,
     open: Vec<Open>,
@@ -31,7 +31,7 @@ impl ApplicationListener {
         ApplicationListener { changes, open: Vec::new() }
     }
 
-    /// Cancel safe.
+    /// Accepts the next connection on any of the application's ports, which may change meanwhile. Cancel safe.
     pub(super) async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         loop {
             tokio::select! {
@@ -49,7 +49,7 @@ async fn accept_any(open: &mut [Open]) -> io::Result<(TcpStream, SocketAddr)> {
         [] => pending().await,
         [only] => only.listener.accept().await,
         several => {
-            // A busy port must not starve the others.
+            // Rotate the order of polling, so that a busy port does not starve the others.
             several.rotate_left(1);
             select_all(several.iter().map(|open| Box::pin(open.listener.accept()))).await.0
         }

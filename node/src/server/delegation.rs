@@ -63,8 +63,8 @@ impl Delegation {
         }
     }
 
-    /// Whether these decisions can still be left to the application. While the handshake has waited, a worker without
-    /// an HTTP server may have linked.
+    /// Whether the CORS and path checks that this handshake leaves to the application can still be left to it. While
+    /// the handshake waited, a worker may have linked that has no HTTP server to run them.
     pub(super) fn still_holds(self, node: &NodeState) -> bool {
         !(self.cors || self.other_path) || all_workers_replay(node)
     }

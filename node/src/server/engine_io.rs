@@ -355,7 +355,8 @@ async fn upgrade(
 enum UpgradeTarget {
     /// A shard of this node.
     Local(LocalSession),
-    /// Another node, reached through this pipe, with the session and why it stays there.
+    /// The session stays on another node, so the WebSocket is relayed through this pipe. The pair is the session's id
+    /// and the reason why it did not move here.
     Forwarded(Box<Pipe>, (Sid, RelayCause)),
 }
 

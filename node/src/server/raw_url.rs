@@ -1,11 +1,11 @@
-//! Rewrites request lines that Node.js accepts and hyper does not, before hyper reads them. It has no option for either:
+//! Rewrites two kinds of request line that Node.js accepts and hyper cannot be configured to accept:
 //!
 //! - A URL with characters that a client should have percent-encoded, such as `?user={"id":7}`, gets them encoded.
 //! - A WebSocket upgrade over HTTP/1.0, which nginx sends without `proxy_http_version 1.1`, becomes one over HTTP/1.1.
 //!
 //! Invariants:
 //! - Only the request line changes, and only where hyper would have refused the request or its upgrade.
-//! - Input with neither such a character nor a request of HTTP/1.0 is not copied.
+//! - Input is copied only if it has a URL with such a character, or an HTTP/1.0 request.
 
 mod scanner;
 
@@ -24,15 +24,18 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(super) struct Escaping<S> {
     stream: S,
     scanner: Scanner,
-    /// Rewritten input that the reader has yet to receive: at most `held` and three times the size of one read.
+    /// Rewritten input that hyper has not read yet. Its size is at most that of `held` plus three times that of one
+    /// read.
     unread: Bytes,
-    /// The head of an HTTP/1.0 request from the last digit of its version, until its headers show whether it upgrades.
+    /// The head of an HTTP/1.0 request, from the last digit of its version on. It is held back until the headers show
+    /// whether the request is a WebSocket upgrade, whose version must become 1.1.
     held: Vec<u8>,
     held_max: usize,
 }
 
 impl<S> Escaping<S> {
-    /// With `old_head_max`, an upgrade over HTTP/1.0 is rewritten if its head has at most so many bytes.
+    /// Wraps a client's connection. If `old_head_max` is set, a WebSocket upgrade over HTTP/1.0 whose head has at most
+    /// that many bytes is rewritten to HTTP/1.1.
     pub(super) fn new(stream: S, old_head_max: Option<usize>) -> Escaping<S> {
         let (scanner, held_max) = (Scanner::new(old_head_max.is_some()), old_head_max.unwrap_or(0));
         Escaping { stream, scanner, unread: Bytes::new(), held: Vec::new(), held_max }
@@ -44,7 +47,8 @@ impl<S> Escaping<S> {
         (self.stream, if has_more { [buffered, self.unread, self.held.into()].concat().into() } else { buffered })
     }
 
-    /// Returns what the reader may receive after `input`, whose first finding is `found`. Empty input ends the stream.
+    /// Rewrites newly read `input`, and returns the bytes that hyper may read now. `found` is the scanner's first
+    /// result for `input`. Empty `input` means the end of the stream.
     fn rewrite(&mut self, mut input: &[u8], mut found: Option<(usize, Finding)>) -> Bytes {
         let (mut output, has_ended) = (Vec::with_capacity(input.len()), input.is_empty());
         while let Some((at, finding)) = found {

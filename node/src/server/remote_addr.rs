@@ -83,7 +83,7 @@ impl ClientInfo {
         }
     }
 
-    /// The visitor according to the headers, if that is not the client's address.
+    /// The client's address according to the forwarding headers, if it differs from the address that this node trusts.
     pub(super) fn other_visitor(&self) -> Option<IpAddr> {
         self.forwarded_for.filter(|visitor| *visitor != self.address)
     }

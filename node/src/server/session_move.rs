@@ -1,10 +1,12 @@
-//! Moves a new polling session to the node that receives its WebSocket, which would otherwise relay that for life.
+//! Moves a new polling session to the node that receives its WebSocket. That node would otherwise have to relay the
+//! WebSocket for as long as it is open.
 //!
 //! No state moves. The session has had no request yet, so the second node opens its own from the same handshake:
 //!
 //! 1. The first node keeps the handshake (`first_request`), and holds the next requests (`shard::session_moves`).
 //! 2. The second node opens a pipe in [`take`], and receives the handshake from [`give`].
-//! 3. Its own limits and its own application decide. If they admit the same client, it sends the new session's id.
+//! 3. The second node's limits and application check the handshake. If they admit the same client, that node sends the
+//!    new session's id.
 //! 4. The first node discards its session, confirms, and from then on passes the client's requests to the new one.
 //!
 //! Invariants:
@@ -41,15 +43,16 @@ use crate::{
     state::peer_call::json,
 };
 
-/// One frame of the pipe, as JSON. Later releases must keep this encoding.
+/// A message between two nodes while a polling session moves from one to the other, as JSON. Later releases must keep
+/// this encoding.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Step {
     Handshake(Box<FirstRequest>),
-    /// The id of the new session.
+    /// The receiving node has opened a replacement session, with this id.
     Opened(String),
     Moved,
-    /// Either node ends the move with the label of a [`RelayCause`].
+    /// Either node cancels the move. The string is the label of the [`RelayCause`] that explains why.
     Stays(String),
 }
 
@@ -59,13 +62,14 @@ impl Step {
     }
 }
 
-/// Requests the session `sid` from its node, and returns the session on this shard that replaces it.
+/// Moves the polling session `sid` here from its node. Returns the id of the replacement session on this shard, or the
+/// reason why the WebSocket must be relayed instead.
 pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause> {
     let context = shard.context();
     if context.settings().config.cluster.move_sessions == MoveSessions::Never {
         return Err(RelayCause::Disabled);
     }
-    // The handshake of Engine.IO 3 already connects a socket.
+    // A session of Engine.IO 3 cannot move, because its handshake has already connected a socket.
     if sid.revision() != Revision::V4 {
         return Err(RelayCause::Client);
     }
@@ -90,7 +94,8 @@ pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause>
             shard.with(|gateway| gateway.discard_session(&opened, clock::now()));
             Err(RelayCause::parse(&cause))
         }
-        // The first node may have decided for the new session. Otherwise that ends at its connect timeout.
+        // Without a clear reply, keep the new session, because the old node may have completed the move. If it has not,
+        // the session ends at its connect timeout.
         Ok(Some(Step::Handshake(_) | Step::Opened(_)) | None) | Err(_) => Err(RelayCause::Unavailable),
     }
 }
@@ -118,7 +123,8 @@ async fn reopen(shard: &Rc<Shard>, first: &FirstRequest) -> Result<Sid, RelayCau
         (None, None)
     };
     first.compare(context, &request, acceptance.as_ref())?;
-    // The client has the first node's open packet. Keep the receiver, or this second one would count as lost.
+    // The client already has an open packet from the old node, so this one is unused. Keep the receiver alive, or the
+    // session would treat the packet as lost.
     let (reply, _open_packet) = oneshot::channel();
     shard.with(|gateway| {
         let sid = gateway.open_polling(new_session, reply, clock::now());
@@ -130,7 +136,7 @@ async fn reopen(shard: &Rc<Shard>, first: &FirstRequest) -> Result<Sid, RelayCau
     })
 }
 
-/// Serves another node's request for a session of this shard.
+/// Serves another node's request to take over this shard's session `sid`, and replies whether the session has moved.
 pub(crate) async fn give(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>) {
     let decision = offer(&shard, sid, &pipe).await;
     send_last(&pipe, &decision.map_or_else(Step::stays, |()| Step::Moved)).await;
@@ -158,7 +164,8 @@ async fn offer(shard: &Shard, sid: Sid, pipe: &Pipe) -> Result<(), RelayCause> {
         Err(RelayCause::Identity) => policy.note_disagreement(now),
         Err(_) => {}
     }
-    // A polling client sends a request at least once for each heartbeat.
+    // Requests for the old session id are forwarded until none has arrived for this long. A live polling client sends
+    // at least one per heartbeat.
     let idle_max = 2 * (settings.session.ping_interval + settings.session.ping_timeout);
     shard.with(|gateway| {
         let opened = opened.and_then(|to| gateway.is_idle_session(&sid).then_some(to).ok_or(RelayCause::Late));
@@ -172,7 +179,8 @@ async fn receive(pipe: &Pipe) -> Option<Step> {
     serde_json::from_slice(&pipe.recv().await.ok()??).ok()
 }
 
-/// A failure needs no handling: the other node then ends its wait without the step.
+/// Sends this node's last message of a session move, and ends the pipe. A failure needs no handling, because the other
+/// node's wait for the message has a timeout.
 async fn send_last(pipe: &Pipe, step: &Step) {
     if let Ok(Ok(())) = timeout(PATIENCE, pipe.send(json(step).into())).await {
         pipe.finish().await;

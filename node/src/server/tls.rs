@@ -51,7 +51,8 @@ impl Tls {
         Tls::new(default, further, true)
     }
 
-    /// As [`Tls::for_clients`], but without ticket keys. The admin port has few callers, whose requests carry secrets.
+    /// Like [`Tls::for_clients`], but issues no TLS session tickets, because the admin port has few callers and their
+    /// requests carry secrets.
     pub(crate) fn for_admin(files: &TlsFiles) -> Result<Option<Tls>, String> {
         Tls::new(files, &[], false)
     }
@@ -70,7 +71,7 @@ impl Tls {
         Tls { acceptor, certificates: Arc::new(Certificates(Vec::new())), issues_tickets: true }
     }
 
-    /// Rereads one of the port's pairs, and returns whether it changed.
+    /// Rereads one certificate and its key from their files, and returns whether they changed.
     fn reload(&self, pair: &WatchedPair) -> Result<bool, String> {
         let has_changed = pair.reload()?;
         if has_changed {
@@ -97,7 +98,7 @@ impl Tls {
 struct Certificates(Vec<WatchedPair>);
 
 impl Certificates {
-    /// Creates an acceptor that resumes no TLS session of an earlier one.
+    /// Creates a TLS acceptor with new ticket keys, so that it resumes no session of an earlier acceptor.
     fn new_acceptor(self: &Arc<Self>, issues_tickets: bool) -> Result<TlsAcceptor, String> {
         acceptor(self.clone(), issues_tickets.then(|| Arc::new(Tickets::default()) as Arc<dyn ProducesTickets>))
     }

@@ -69,7 +69,7 @@ pub(super) struct Offer {
 }
 
 impl Offer {
-    /// Gives a session to the worker that has accepted its handshake.
+    /// Binds a new session to the worker that has accepted its handshake.
     fn assign<B>(&self, new_session: &mut NewSession, request: &Request<B>, acceptance: &Acceptance) {
         new_session.permit.note_response(request, &acceptance.headers);
         new_session.worker = Some(self.conn);
@@ -87,8 +87,8 @@ impl Drop for Offer {
     }
 }
 
-/// In worker mode, offers a handshake to a worker and waits for the decision. An acceptance has findings only if the
-/// session `may_move`.
+/// In worker mode, offers a handshake to a worker and waits for the decision. If the session `may_move` to another
+/// node, the worker also reports what the application's middleware did with the request.
 ///
 /// # Errors
 /// The response for a client that gets no session.
@@ -164,11 +164,12 @@ pub(super) async fn offer<B>(
     Err(unavailable("the worker did not reply\n"))
 }
 
-/// Offers a handshake that another node has accepted. That node has counted it, and serves the client if this fails,
-/// so it neither waits for a worker nor counts as a refusal.
+/// Offers a worker a handshake that another node has already accepted, so that the session can move here. If this
+/// fails, the other node keeps serving the client. So the handshake does not wait for a worker to become ready, and a
+/// refusal is left out of the worker's statistics.
 ///
-/// If it `is_guarded`, the application checks the client a second time, which counts against `workers.connect_rate`.
-/// It skips that queue, because the client has already waited in the other node's.
+/// With `is_guarded`, the application's middleware runs a second time, which counts against `workers.connect_rate`. The
+/// handshake skips the queue for that rate, because the client has already queued on the other node.
 pub(super) async fn repeat<B>(
     shard: &Rc<Shard>,
     client: &ClientInfo,
@@ -180,7 +181,7 @@ pub(super) async fn repeat<B>(
     await_old_connection(shard, client).await;
     let settings = shard.context().settings().clone();
     let rate = if is_guarded { settings.config.workers.connect_rate as u64 } else { 0 };
-    // The guards get the other half of the time.
+    // Wait at most half of `MOVE_TIMEOUT` for the rate limit, to leave the other half for the application's middleware.
     let turn = timeout(MOVE_TIMEOUT / 2, shard.context().workers.pacing().next_turn(rate)).await;
     let (turn, now) = (turn.map_err(|_| RelayCause::Unavailable)?, clock::now());
     let description = || {
@@ -209,7 +210,7 @@ pub(super) async fn repeat<B>(
     }
 }
 
-/// Lets a polling client's previous connection end first, if that still receives its last POST.
+/// Delays a handshake while an earlier polling connection from the client's address is still receiving its last POST.
 async fn await_old_connection(shard: &Shard, client: &ClientInfo) {
     if let Some(until) = shard.context().workers.reconnects().delayed_until(client.address, clock::now()) {
         sleep_until(until.into()).await;

@@ -21,7 +21,8 @@ use crate::{
 const LINK_WAIT: Duration = Duration::from_secs(4);
 /// How long a handshake waits for a worker that is ready, except in a restart, or for `workers.connect_rate`.
 const WORKER_WAIT: Duration = Duration::from_secs(10);
-/// How long a handshake of a burst waits in a restart. Its next retry is within the JavaScript client's 20 s timeout.
+/// How long a handshake that arrives in a burst waits for a worker while the application restarts. It is short enough
+/// for the last attempt to come before the JavaScript client's 20 s timeout.
 const CROWD_WAIT: Duration = Duration::from_secs(14);
 /// The most handshakes that wait on a node.
 const WAITING_MAX: u64 = 10_000;
@@ -83,7 +84,8 @@ pub(super) async fn until_offered<T>(
         let turn = take_turn(node, arrival, &waiting).await?;
         let now = clock::now();
         let (is_retry, has_allowance) = (retries.next() <= now, pacing.allows_early(now));
-        // A burst's retries load the application as on a stock server, and early handshakes would add to that.
+        // In a burst, no handshake goes ahead of its simulated retry time. Those retries already load the application
+        // as much as a plain Socket.IO server's clients would.
         let is_early = !waiting.has_met_crowd() && has_allowance;
         let is_last = until <= now && (is_retry || !is_in_crowd);
         if is_last || (!awaits_processes(node, now) && (turn.is_some() || is_retry || is_early)) {
@@ -113,7 +115,8 @@ pub(super) async fn until_offered<T>(
     }
 }
 
-/// Whether a handshake that cannot wait may be offered now.
+/// Whether a handshake can be offered to a worker without waiting: all running workers have linked, and no more of this
+/// node's processes are about to become ready.
 pub(super) fn is_ready(node: &NodeState, now: Instant) -> bool {
     node.workers.is_complete() && !awaits_processes(node, now)
 }
@@ -163,8 +166,8 @@ impl Waiting<'_> {
         Waiting { count, ahead: count.inc().unsigned_abs(), peak: 0 }
     }
 
-    /// Whether more than `EARLY_BURST` handshakes have waited at once during this wait. It stays true while their
-    /// number falls, so that the last ones do not enter together.
+    /// Whether more than `EARLY_BURST` handshakes have waited at once since this one arrived. It stays true while their
+    /// number falls, so that the last ones do not all reach the workers together.
     fn has_met_crowd(&mut self) -> bool {
         self.peak = self.peak.max(self.count.get().unsigned_abs());
         self.peak > EARLY_BURST

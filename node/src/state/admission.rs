@@ -66,7 +66,7 @@ pub(crate) struct NewSession {
     pub(crate) is_okhttp: bool,
     /// In worker mode, the handshake that a worker has accepted.
     pub(crate) worker: Option<ConnId>,
-    /// Whether the session replaces one on another node, which has already counted the client.
+    /// Whether the session has moved here from another node, which has already counted the client.
     pub(crate) is_moved: bool,
 }
 

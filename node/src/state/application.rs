@@ -26,7 +26,7 @@ use crate::config::NodeConfig;
 #[derive(Default)]
 pub(crate) struct Application {
     early_pages: Mutex<Vec<Weak<EarlyPages>>>,
-    /// The paths of further Socket.IO servers.
+    /// The paths of the application's additional Socket.IO servers, which the node does not take over.
     further_servers: Mutex<Vec<Weak<str>>>,
     ports: ApplicationPorts,
     certificates: OwnCertificates,
@@ -54,7 +54,8 @@ impl Application {
         self.early_pages.lock().iter().find_map(Weak::upgrade)
     }
 
-    /// Records a Socket.IO server that stays a stock server, for as long as the caller keeps its path.
+    /// Records the path of an additional Socket.IO server that the node does not take over. The record lasts until the
+    /// caller drops `path`.
     pub(crate) fn add_further_server(&self, path: &Arc<str>) {
         let mut all = self.further_servers.lock();
         all.retain(|path| path.strong_count() > 0);

@@ -30,7 +30,8 @@ pub(crate) enum Condition {
     Joined,
     /// The node is shutting down and draining its connections. Never cleared.
     Draining,
-    /// The instance finishes its clients after SIGTERM, before its shutdown begins. Never cleared.
+    /// The instance has received SIGTERM, and keeps serving its clients for a while before its shutdown begins. Never
+    /// cleared.
     Lingering,
 }
 

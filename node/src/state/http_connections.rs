@@ -4,7 +4,7 @@
 //! - Idle connections go first: those of the address that has most, and of these the ones idle longest.
 //! - A connection that a balancer is about to use again goes last. Closing it fails a request, and another one replaces it.
 //! - A request is cut off only if no idle connection is left to close, and a public address has most of the connections.
-//!   Its newest connections go first, so that a flood through a proxy does not displace the proxy's earlier clients.
+//!   That address's newest connections go first, so that a flood through a proxy spares the proxy's earlier clients.
 
 use std::{
     cmp::Reverse,
@@ -24,7 +24,8 @@ use tokio::sync::Notify;
 use super::ip_limits::{Client, MANY_CONNECTIONS, dominates};
 use crate::net::address;
 
-/// A connection that has been idle for less is probably about to send a request. It stays until requests are cut off too.
+/// A connection that has been idle for less than this is probably about to send a request. It is closed only in a
+/// severe shortage, and only if its address has many idle connections.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 /// The same before its first request, which a busy shard may not have read yet, and which a client would not repeat.
 const SILENT_MIN: Duration = Duration::from_secs(10);
@@ -35,13 +36,14 @@ const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
 const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
 
-/// Which further connections a step may close. It may always close those that have long been unused, and those that are
-/// idle for a second and come from a public address with many idle connections. Such an address may be a proxy.
+/// Which additional HTTP connections may be closed when memory or descriptors run short. Two kinds always may: those
+/// long unused, and those idle for a second from a public address with many idle connections, which may be a proxy.
 #[derive(Clone, Copy)]
 pub(super) struct Reach {
     /// Idle connections that may belong to a balancer's pool.
     pub(super) pools: bool,
-    /// All idle connections of such a public address, and then the open requests of one that has most connections.
+    /// Whether all idle connections of a public address with many of them may be closed, and after those the open
+    /// requests of an address that has most of the connections.
     pub(super) requests: bool,
 }
 
@@ -87,7 +89,7 @@ impl HttpConnection {
         *self.activity.lock() = Activity::Idle(now);
     }
 
-    /// Since when the connection has had no request, and from when it counts as unused. `None` during a request.
+    /// When the connection became idle, and from when it counts as unused and may be closed. `None` during a request.
     fn idle_times(&self, reach: Reach) -> Option<(Instant, Instant)> {
         let activity = *self.activity.lock();
         match activity {
@@ -106,8 +108,8 @@ impl HttpConnection {
         }
     }
 
-    /// Marks the connection as shed, and returns whether it was not yet. Until its task has run, a step can choose it
-    /// again, which spares another one.
+    /// Marks the connection as chosen for closing. Returns false if it was already marked: until its task has closed
+    /// it, it can be chosen again, which spares another connection.
     fn mark_shed(&self) -> bool {
         !self.is_shed.swap(true, Ordering::Relaxed)
     }

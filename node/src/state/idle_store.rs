@@ -1,4 +1,4 @@
-//! Finds out whether a private folder that no node uses still has events.
+//! Finds out whether a data folder that no running node uses still has stored events.
 //!
 //! Invariant: a store that cannot be read counts as having events.
 
@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use super::offline_store::OfflineStore;
 use crate::{files::private_store::PrivateStore, policy::recovery, runtime::clock};
 
-/// A store that one thread reads would look to another as if a node used it.
+/// Serializes the reads of stores, because a store that one thread has open would look to another thread as if a node
+/// used it.
 static READING: Mutex<()> = Mutex::new(());
 
-/// Whether no process uses the folder, and its history has not expired. This does not open the store.
+/// Whether no process uses the data folder, and its stored events have not all expired. This does not open the store.
 pub(crate) fn may_have_events(folder: &PrivateStore) -> bool {
     folder.expiry().is_some_and(|expiry| expiry > Duration::from_millis(clock::wall_ms())) && !folder.is_in_use()
 }

@@ -166,8 +166,8 @@ impl Sampler {
         Some(held.divide(budget))
     }
 
-    /// Decides which new events the store takes. Memory that shedding could free does not count as available, because
-    /// the index cannot be evicted.
+    /// Decides which new events are stored, given the memory left for the store's index. Memory that closing
+    /// connections could free does not count as available, because the index cannot be evicted later.
     fn storing(&self, held: Shares, most: Shares) -> Storing {
         match self.shared {
             Some(SharedMemory { limit, available }) => {
@@ -189,7 +189,7 @@ impl Sampler {
             let is_on_disk = !has_store_in_memory(context);
             let storing = if is_on_disk { self.storing(held, most) } else { Storing::All };
             if !context.settings().config.replay.retain.is_empty() {
-                // Every sweep then drops the values that newer ones have replaced.
+                // With a limit of 0, every sweep of the store drops the retained events that newer ones have replaced.
                 context.store.limit_index_to(0);
             } else if is_on_disk {
                 context.store.limit_index_to(most.indexes);

@@ -1,4 +1,4 @@
-//! Why the cluster moves connections without a command.
+//! The reasons for which the cluster rebalances connections without an operator's command.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Motive {
-    /// New nodes have left the connections uneven.
+    /// Connections are uneven, because nodes have joined.
     Uneven,
-    /// The workers' queueing delay has long been above a second.
+    /// The workers' queueing delay has been at least a second for several seconds.
     Wait,
-    /// The queueing delay keeps growing beyond the ping timeout.
+    /// The workers' queueing delay exceeds the ping timeout and keeps growing.
     Backlog,
     /// A rebalance for `Wait` or `Backlog` has sent a node more clients than it can serve.
     Overshoot,
@@ -21,7 +21,7 @@ impl Motive {
         self != Motive::Uneven
     }
 
-    /// The code of the cause in the trace.
+    /// The identifier of this reason in the node's trace of connection events.
     pub(crate) fn code(self) -> &'static str {
         match self {
             Motive::Uneven => "uneven",

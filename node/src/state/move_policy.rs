@@ -1,7 +1,8 @@
-//! Learns from recent sessions whether it pays to wait for a WebSocket, and to repeat a handshake on another node.
+//! Learns from recent sessions whether to hold a new session's polling requests until its WebSocket arrives, and
+//! whether to try moving the session to the WebSocket's node.
 //!
 //! Invariants:
-//! - Behind a balancer with sticky sessions no request crosses nodes, so none is held.
+//! - Behind a load balancer with sticky sessions, all requests reach the session's node, so none is held.
 //! - Neither WebSockets nor a single stray poll make the balancer count as one that spreads polls.
 
 use std::{
@@ -13,20 +14,24 @@ use parking_lot::Mutex;
 
 use crate::logging::log_limit::excerpt;
 
-/// The balancer counts as sticky after this many upgrades during which no request of a new session has crossed nodes.
+/// The load balancer counts as sticky after this many WebSocket upgrades during which every request of a new session
+/// reached the session's own node.
 const LOCAL_UPGRADES: u8 = 32;
-/// A session whose poll crosses nodes counts for this many upgrades. The balancer spreads polls while more are left.
+/// The score that a session adds when one of its polls reaches another node. Each WebSocket upgrade subtracts 1. While
+/// the score exceeds this amount, the load balancer counts as spreading polls across nodes.
 const CROSSED_POLL_UPGRADES: u8 = 8;
 const CROSSED_POLL_UPGRADES_MAX: u8 = CROSSED_POLL_UPGRADES + LOCAL_UPGRADES;
-/// After this many holds in a row have ended without an upgrade, the clients probably cannot upgrade.
+/// The node stops holding polling requests for a WebSocket after this many holds in a row have timed out, because the
+/// clients probably cannot upgrade.
 const EXPIRIES_MAX: u8 = 8;
-/// After this many disagreements in a row, the application probably keeps its users in each process's memory.
+/// Session moves pause after this many in a row have failed because two nodes identified the client differently. The
+/// application then probably keeps its users in each process's memory.
 const DISAGREEMENTS_MAX: u32 = 8;
-/// The first pause is short, because two versions of an application can disagree during a rollout. Each further
-/// disagreement doubles it.
+/// The first pause of session moves. It is short, because two versions of an application can identify a client
+/// differently during a rollout. Each further pause is twice as long, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
-/// The most names of differing properties that a node keeps.
+/// The most names of request properties that a node keeps to explain why a session could not move.
 const DIFFERENCES_MAX: usize = 8;
 
 #[derive(Debug, Default)]
@@ -43,23 +48,24 @@ struct Recent {
 }
 
 impl MovePolicy {
-    /// Records that a request of a new session has reached another node than its handshake.
+    /// Records that a request of a new session has reached a different node than the session's handshake did.
     pub(crate) fn note_crossing(&self) {
         self.0.lock().upgrades_until_sticky = LOCAL_UPGRADES;
     }
 
-    /// Records a new session of which a poll or a POST has reached another node than its handshake.
+    /// Records that a poll or POST of a new session has reached a different node than the session's handshake did.
     pub(crate) fn note_crossed_poll(&self) {
         let upgrades = &mut self.0.lock().crossed_poll_upgrades;
         *upgrades = CROSSED_POLL_UPGRADES_MAX.min(*upgrades + CROSSED_POLL_UPGRADES);
     }
 
-    /// Whether stock servers would fail behind this balancer, so that no application relies on it for a user's instance.
+    /// Whether the load balancer spreads a session's polls across nodes. Plain Socket.IO servers would fail behind it,
+    /// so the application cannot be relying on it to keep a user on one instance.
     pub(crate) fn spreads_polls(&self) -> bool {
         self.0.lock().crossed_poll_upgrades > CROSSED_POLL_UPGRADES
     }
 
-    /// Records the upgrade of a session of this node.
+    /// Records that a polling session of this node has been upgraded to a WebSocket.
     pub(crate) fn note_upgrade(&self) {
         let mut recent = self.0.lock();
         (recent.upgrades_until_sticky, recent.expiries) = (recent.upgrades_until_sticky.saturating_sub(1), 0);
@@ -71,13 +77,15 @@ impl MovePolicy {
         recent.expiries = recent.expiries.saturating_add(1);
     }
 
-    /// Whether the first requests of a session should wait for its WebSocket.
+    /// Whether a new session's first polling requests should be held until its WebSocket arrives, so that the session
+    /// can still move to the WebSocket's node.
     pub(crate) fn holds_requests(&self) -> bool {
         let recent = self.0.lock();
         recent.upgrades_until_sticky > 0 && recent.expiries < EXPIRIES_MAX
     }
 
-    /// Records that two processes have accepted a client with the same identity.
+    /// Records that the application identified a client in the same way on two nodes, which ends any pause of session
+    /// moves.
     pub(crate) fn note_agreement(&self) {
         let mut recent = self.0.lock();
         (recent.disagreements, recent.pause) = (0, None);
@@ -91,17 +99,19 @@ impl MovePolicy {
         }
     }
 
-    /// Records the properties in which a handshake that this node has repeated differs from the first.
+    /// Records the request properties that the application's middleware set differently here than on a session's
+    /// original node.
     pub(crate) fn note_differences(&self, names: BTreeSet<&str>) {
         self.0.lock().differences = names.into_iter().take(DIFFERENCES_MAX).map(excerpt).collect();
     }
 
-    /// The names from the last such handshake.
+    /// The request properties that differed between two nodes in the last session move that failed for that reason.
     pub(crate) fn differences(&self) -> BTreeSet<String> {
         self.0.lock().differences.clone()
     }
 
-    /// Whether moves are paused, so that the application's guards do not run twice in vain.
+    /// Whether moving sessions between nodes is paused after repeated failures, so that the application's middleware
+    /// does not run twice in vain.
     pub(crate) fn is_paused(&self, now: Instant) -> bool {
         self.0.lock().is_paused(now)
     }

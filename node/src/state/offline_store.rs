@@ -25,12 +25,12 @@ const QUEUED_BYTES_MAX: usize = 8 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES: u32 = 3_000;
 
-/// A store that is opened for a command.
+/// A store that a command has opened without running a node.
 pub(crate) struct OfflineStore {
     store: Store,
     /// The highest offset that each slot has ever held.
     pub(crate) heads: BTreeMap<u16, u64>,
-    /// The resume state of each slot; empty unless `clean`.
+    /// The state from which each slot resumes at the next start. Empty unless the store was closed cleanly (`clean`).
     pub(crate) states: BTreeMap<u16, Bytes>,
     pub(crate) clean: bool,
 }
@@ -55,8 +55,8 @@ impl OfflineStore {
         self.store.was_rebuilt()
     }
 
-    /// Visits every intact message once, by slot and offset, and returns the number of damaged ones. The messages next
-    /// to those carry a notice of the loss.
+    /// Visits every intact message once, by slot and offset, and returns the number of damaged messages. Messages next
+    /// to damaged ones carry a notice of the loss.
     pub(crate) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
         let mut damaged = 0;
         let mut next = Some(Cursor::default());

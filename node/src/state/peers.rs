@@ -56,7 +56,7 @@ impl Census {
         self.seeds.as_deref().map_or(0, absent)
     }
 
-    /// The listed addresses from which no reply of any kind has come, unless the present nodes account for all addresses.
+    /// The seed addresses that have not replied at all. Empty if as many nodes are present as the seeds list.
     pub(crate) fn silent(&self) -> Vec<SocketAddr> {
         let lacks_nodes = |seeds: &&SeedStatus| seeds.listed + usize::from(!seeds.lists_self) > self.present.len();
         let Some(seeds) = self.seeds.as_deref().filter(lacks_nodes) else { return Vec::new() };

@@ -45,7 +45,8 @@ pub(crate) struct ReloadOptions {
     pub(crate) force: bool,
     /// The ticket of an [`Update`].
     pub(crate) ticket: Option<u64>,
-    /// How long a new process may take to serve. By default that follows the last start.
+    /// How long a new process may take to begin serving. With `None`, the limit depends on how long the last start
+    /// took.
     pub(crate) timeout: Option<Duration>,
     /// How long the old processes may keep their clients. Zero unless the strategy is `StartFirst`.
     pub(crate) linger: Duration,
@@ -147,7 +148,7 @@ pub(crate) struct Description {
     /// The held key with the role `admin`, if the caller may have it.
     pub(crate) key: Option<String>,
     pub(crate) folders: Folders,
-    /// Absent if the caller may not have the key.
+    /// A summary of the node's configuration. `None` if the caller may not have the admin key.
     pub(crate) outline: Option<Outline>,
 }
 
@@ -187,7 +188,8 @@ pub(crate) struct Reloads {
     holds: Mutex<Vec<Weak<Instant>>>,
 }
 
-/// Extends a restart's wait for the application, until its time or until it is dropped.
+/// A guard that makes the application count as restarting, so that requests keep waiting for it. It ends at the given
+/// time or when it is dropped.
 pub(crate) type Hold = Arc<Instant>;
 
 impl Reloads {
@@ -200,7 +202,8 @@ impl Reloads {
         self.failed_requests.load(Relaxed)
     }
 
-    /// Waits for the application's `response`. The HTTP server drops this future if the client leaves.
+    /// Awaits the application's `response`, and counts the request as abandoned if this future is dropped first. The
+    /// HTTP server drops it when the client disconnects.
     pub(crate) async fn count_if_abandoned<T>(&self, response: impl Future<Output = T>) -> T {
         struct Waiting<'a>(&'a AtomicU64);
 
@@ -254,7 +257,7 @@ impl Reloads {
         is_running || self.holds.lock().iter().filter_map(Weak::upgrade).any(|until| clock::now() < *until)
     }
 
-    /// Whether a reload runs whose old processes are to keep their clients.
+    /// Whether a reload is running that lets the old processes keep serving their clients for a while.
     pub(crate) fn will_linger(&self) -> bool {
         self.recent.borrow().back().is_some_and(|(options, last)| last.running && !options.linger.is_zero())
     }

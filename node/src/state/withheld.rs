@@ -1,6 +1,6 @@
-//! The old events that an instance does not show, because other instances may have erased them while it was down.
+//! Hides an instance's old stored events from clients while other instances may have erased them during its downtime.
 //!
-//! `knowledge` decides that, and `app::stale_disk` exchanges it with the peers.
+//! `knowledge` decides whether an erasure may have been missed, and `app::stale_disk` exchanges it with the peers.
 //!
 //! Invariant: withheld events stay stored, replicated and erasable. Only clients cannot read them.
 
@@ -24,23 +24,25 @@ use crate::{
     logging::log_limit::warn_limited,
 };
 
-/// The request with which two nodes exchange their [`Knowledge`].
+/// The name of the request with which two nodes exchange their [`Knowledge`] of erasures that a disk may have missed.
 pub(crate) const KIND: &str = "missed-erasures";
 const FILE: &str = "peers.json";
 
-/// The content of the file.
+/// The content of `peers.json`, from which the next start learns whether it may have missed erasures of stored events.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     knowledge: Knowledge,
-    /// The peers that may keep running after this process has ended.
+    /// The ordinals of the peers that were running when this was saved, and so may accept erasures after this process
+    /// ends.
     running: BTreeSet<u16>,
 }
 
-/// What all threads share about the withheld events.
+/// Node-wide state for hiding old stored events that other nodes may have erased while this node was down.
 #[derive(Debug)]
 pub(crate) struct Withheld {
     knowledge: Mutex<Knowledge>,
-    /// Events from before this time are withheld. It stays set until [`Withheld::lift`], even if the doubt has ended.
+    /// Events stored before this time are hidden from clients. It stays set until [`Withheld::lift`], even if no
+    /// erasure is suspected any more.
     before_ms: AtomicU64,
     file: Option<PathBuf>,
     saved: Mutex<Option<Record>>,
@@ -48,7 +50,8 @@ pub(crate) struct Withheld {
 }
 
 impl Withheld {
-    /// Continues what the previous process has recorded. A missing or damaged file is no record.
+    /// Loads what the previous process saved about its peers, and decides whether old events must be hidden. A missing
+    /// or damaged file counts as a first start.
     pub(crate) fn open(config: &NodeConfig, now_ms: u64) -> Withheld {
         let has_disk = config.has_application() && config.store.kind == StoreKind::Sled;
         let file = has_disk.then(|| config.store.dir.join(FILE)).filter(|file| config.has_mesh() || file.exists());
@@ -64,12 +67,13 @@ impl Withheld {
         Withheld { knowledge: knowledge.into(), before_ms, file, saved: Mutex::default(), request: Notify::new() }
     }
 
-    /// The time before which events are withheld, in Unix milliseconds; 0 if none are.
+    /// The time before which stored events are hidden from clients, in Unix milliseconds; 0 if none are.
     pub(crate) fn before_ms(&self) -> u64 {
         self.before_ms.load(Relaxed)
     }
 
-    /// Whether the node has a disk to keep a record on, or withholds events. Otherwise it only replies to its peers.
+    /// Whether this node must track missed erasures itself, because it has a store on disk or hides events. Otherwise
+    /// it only replies to its peers.
     pub(crate) fn is_needed(&self) -> bool {
         self.file.is_some() || self.before_ms() > 0
     }
@@ -86,14 +90,14 @@ impl Withheld {
         }
     }
 
-    /// Handles a peer's request.
+    /// Merges the `Knowledge` in a peer's request into this node's, and returns the result as the reply.
     pub(crate) fn reply(&self, request: &[u8]) -> Option<Vec<u8>> {
         self.merge(serde_json::from_slice(request).ok()?);
         self.request.notify_one();
         Some(json(&self.knowledge()))
     }
 
-    /// Completes after a peer's request. Cancel safe.
+    /// Completes after a peer has sent its `Knowledge` to this node. Cancel safe.
     pub(crate) async fn requested(&self) {
         self.request.notified().await;
     }
@@ -103,13 +107,14 @@ impl Withheld {
         self.knowledge.lock().dismiss_doubt();
     }
 
-    /// Shows the events again, unless a doubt remains. Returns whether any were withheld.
+    /// Makes the hidden events readable again, unless an erasure may still have been missed. Returns whether that
+    /// revealed any.
     pub(crate) fn lift(&self) -> bool {
         let knowledge = self.knowledge.lock();
         knowledge.doubts_before_ms().is_none() && self.before_ms.swap(0, Relaxed) > 0
     }
 
-    /// Why events are withheld, if they are.
+    /// Explains to an operator why old events are hidden from clients. `None` if none are.
     pub(crate) fn describe(&self) -> Option<String> {
         let missing = Vec::from_iter(self.knowledge.lock().missing().map(u16::to_string)).join(", ");
         if missing.is_empty() {
@@ -121,7 +126,7 @@ impl Withheld {
         ))
     }
 
-    /// Writes the file if its content has changed. This blocks.
+    /// Saves this node's `Knowledge` and the `running` peers for the next start, if either has changed. This blocks.
     pub(crate) fn save(&self, running: BTreeSet<u16>) {
         let (record, mut saved) = (Record { knowledge: self.knowledge(), running }, self.saved.lock());
         let Some(file) = self.file.as_ref().filter(|_| saved.as_ref() != Some(&record)) else { return };

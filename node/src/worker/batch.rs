@@ -58,16 +58,19 @@ pub(crate) enum WorkerMessage {
     /// Requests the keys that the shard's connections have at these workers.
     ListKeys(Vec<LinkId>, mpsc::UnboundedSender<Holdings>),
     Census(Arc<Census>),
-    /// Requests a count of the memberships on the shard.
+    /// Requests a count of the shard's sockets and of the rooms that they are in.
     CountMemberships(mpsc::UnboundedSender<Memberships>),
     /// Events that another node has sent to these sockets may be lost.
     Undelivered(Arc<Addressees>),
-    /// The node has compared its removals with those of its peers.
+    /// This node has finished checking with its peers whether it lacks a bulk join, leave or disconnect. Stored
+    /// messages that waited for the check can now be handled.
     Checked,
-    /// Requests a check of this log of a retained event, because the newest event may never be stored in it.
+    /// Requests a check that this hidden room, which stores a retained event, has the newest one. The write of that
+    /// event may have been lost.
     CheckValue(RoomKey),
-    /// These removals are late, and later operations are about to overtake them. The link is that of their sender. The
-    /// list is `None` if the node could not fetch it.
+    /// These bulk joins, leaves and disconnects have timed out, so the shard must close the sockets that they would
+    /// change. The link is that of the worker or emitter that issued them. The list is `None` if they are unknown or
+    /// too many, and the shard then closes all connections.
     Overdue(Option<LinkId>, Option<Arc<[Arc<Bulk>]>>),
 }
 
@@ -120,7 +123,7 @@ pub(crate) enum Input {
         publish: Arc<Publish>,
         share: Share,
     },
-    /// Stores or removes a retained event.
+    /// Stores or deletes a room's retained event (`replay.retain`).
     Value {
         write: Write,
         request: Option<(u32, Share)>,

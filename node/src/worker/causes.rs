@@ -1,8 +1,9 @@
-//! Causal order: delays an operation until this node has its *causes*, which are the operations that the sender's own
-//! node had already delivered.
+//! Causal order: delays an operation of a *sender* (a worker, or one node's emitters) until this node has its *causes*.
+//! Those are the operations that the sender's own node had already delivered.
 //!
-//! A node puts a [`Stamp`] before the operations of its workers and emitters. A node that lacks one of the stamp's
-//! positions pauses that link. The shards thus receive causes before their effects, and need not know about stamps.
+//! A node puts a [`Stamp`], which lists the causes, before the operations of its workers and emitters. A node that
+//! lacks one of the causes pauses the link that brought the stamp. The shards thus receive causes before their effects,
+//! and need not know about stamps.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -39,73 +40,83 @@ use crate::{
     },
 };
 
-/// How often a paused link adds its waiting time to the allowances of the late senders.
+/// How often a link that is paused for causal order charges the elapsed time to the instances whose operations are
+/// late.
 const TICK: Duration = Duration::from_millis(10);
-/// The most waiting time that one tick counts, so that a stall of this node does not count against a sender.
+/// The most waiting time that is counted per `TICK`, so that a stall of this node is not blamed on another instance.
 const CHARGE_MAX: Duration = Duration::from_millis(30);
-/// A link may wait this long before the time counts against a sender, because healthy senders delay some frames.
+/// A link may wait this long for causally earlier operations before the delay is charged to the instance that owes
+/// them. Even healthy instances delay some frames.
 const FREE_LAG: Duration = Duration::from_millis(10);
-/// The longest wait at one stamp. Only a sender whose link is busy reaches it, because its allowance is not charged.
+/// The longest time for which a link pauses for one list of causal dependencies. It applies when the link that owes the
+/// operations is busy, because such a delay is not charged to any instance's time budget.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// A removal is overdue when the waiting link has fallen `REMOVAL_LAG_MAX` behind, and the link of the removal's sender
-/// has had no input for `REMOVAL_QUIET`.
+/// A link stops waiting for another worker's or emitter's bulk join, leave or disconnect once it has waited
+/// `REMOVAL_LAG_MAX` in total, and the link that should bring the operation has had no input for `REMOVAL_QUIET`.
 const REMOVAL_LAG_MAX: Duration = Duration::from_millis(250);
 const REMOVAL_QUIET: Duration = Duration::from_millis(20);
-/// The longest wait for a removal whose link is busy.
+/// The longest wait for a bulk join, leave or disconnect, even if the link that should bring it is still busy.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How often a link checks whether the shards have applied a removal, because they send no notification.
+/// How often a paused link checks whether the shards have applied a bulk join, leave or disconnect. It polls because
+/// the shards send no notification.
 const APPLIED_POLL: Duration = Duration::from_millis(1);
 
-/// The `source` of a sender, and the position of one of its operations for all nodes.
+/// A causal dependency: the id of a worker or emitter feed, and the position (sequence number) of one of its
+/// operations.
 pub(crate) type Cause = (u64, u64);
-/// The causes that are new since the previous stamp on the same link.
+/// A list of causal dependencies: operations that must take effect before the next frames of a link. It may omit those
+/// that the link has already listed.
 pub(crate) type Stamp = Vec<Cause>;
 
-/// A version of the table of senders. The next stamp lists only the positions that have changed since.
+/// A change counter of the table in `Causes`. A link remembers it, so that its next list of causal dependencies has
+/// only the positions that have changed since.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Version(u64);
 
-/// How far this node is in the operations of one sender.
+/// This node's progress through the numbered operations of one worker or emitter feed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Standing {
     pub(crate) has_linked: bool,
     /// The position of the last operation that the shards have been sent.
     pub(crate) passed: u64,
-    /// All removals up to this position have been applied, or the node has stopped waiting for them.
+    /// All bulk joins, leaves and disconnects up to this position have been applied, or have timed out.
     pub(crate) reached: u64,
-    /// For how long its link has had no input.
+    /// How long the link of this worker or emitter feed has had no input.
     quiet: Duration,
 }
 
-/// This node's positions in the operations of each sender. All threads share it.
+/// Node-wide state for causal order: how far this node has got in the operations of each worker and emitter feed.
 #[derive(Debug, Default)]
 pub(crate) struct Causes(Mutex<Table>);
 
 impl Causes {
-    /// Adds a link whose operations follow `position`. `is_stamped` means that a node has forwarded them, with stamps.
+    /// Registers a link of the worker or emitter feed `source`, whose next operation follows `position`. `is_stamped`
+    /// means that a node forwards the operations and lists their causal dependencies.
     pub(crate) fn link(&self, source: u64, position: u64, is_stamped: bool) -> Sender<'_> {
         self.0.lock().link(source, position, clock::now());
         let (collected, passed, lag) = (position, position, Duration::ZERO);
         Sender { causes: self, source, is_stamped, collected, passed, is_busy: false, lag }
     }
 
-    /// Records that a client of this node may have received a sender's operations up to `position`.
+    /// Records that a client of this node may have received the operations of `source` up to `position`. They become
+    /// causal dependencies of what this node's workers and emitters send next.
     pub(crate) fn note_seen(&self, source: u64, position: u64) {
         self.0.lock().note_seen(source, position, clock::now());
     }
 
-    /// The stamp for the next operations of the sender `own`, and the version that it covers.
+    /// The causal dependencies of the next operations of the worker or emitter feed `own`, limited to those that are
+    /// new after the version `since`. Also returns the version to pass to the next call.
     pub(crate) fn stamp(&self, own: u64, since: Version) -> (Stamp, Version) {
         self.0.lock().stamp(own, since, clock::now())
     }
 
-    /// Records that this node has just been stalled.
+    /// Records that this node has just resumed after a stall, so the links of other instances may have a backlog.
     pub(crate) fn note_stall(&self) {
         self.0.lock().backlog_mut().note_stall(clock::now());
     }
 
-    /// Completes when this node's own worker may continue. After a stall, it waits until the links of the other
-    /// instances have processed their backlog.
+    /// Completes when a worker of this instance may send its next operation. After a stall of this node, the worker
+    /// first waits briefly for the links of other instances to process their backlog.
     pub(crate) async fn backlog_passed(&self) {
         let Some(until) = self.0.lock().backlog_mut().precedes_until(clock::now()) else { return };
         while clock::now() < until && self.0.lock().backlog_mut().precedes_until(clock::now()).is_some() {
@@ -114,39 +125,44 @@ impl Causes {
     }
 }
 
-/// Removals.
+/// Tracks bulk joins, leaves and disconnects, which the names here call *removals*.
 impl Causes {
-    /// The last removal that this node knows of each sender but `own`.
+    /// The position of the last known bulk join, leave or disconnect of each worker and emitter feed except `own`.
     pub(crate) fn removals(&self, own: u64) -> Stamp {
         self.0.lock().removals_mut().stamp(own, clock::now())
     }
 
-    /// How far this node is in a sender's operations. `None` if the sender is unknown and the table is full.
+    /// This node's progress through the operations of the worker or emitter feed `source`. `None` if `source` is
+    /// unknown and the table has no room for it.
     pub(crate) fn standing(&self, source: u64) -> Option<Standing> {
         self.0.lock().standing(source, clock::now())
     }
 
-    /// The removals of a sender that its link has brought, and that a shard has not applied.
+    /// The bulk joins, leaves and disconnects that have arrived from `source`, and that some shard has not applied yet.
     pub(crate) fn unapplied(&self, source: u64) -> Vec<Arc<Bulk>> {
         self.0.lock().unapplied(source)
     }
 
-    /// Ends the waits for a sender's removals up to a position.
+    /// Stops all links from waiting for the bulk operations of one worker or emitter feed, up to the position in
+    /// `upto`.
     pub(crate) fn settle(&self, upto: Cause) {
         self.0.lock().settle(upto, clock::now());
     }
 
-    /// Records late removals that later operations are about to overtake. Returns false if the sender has too many.
+    /// Records bulk operations of `source` that have timed out, and that later operations will now overtake. Returns
+    /// false if the record would exceed its size limit.
     pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
         self.0.lock().overtake(source, bulks)
     }
 
-    /// For each sender but `own`, the overtaken removals that may have another effect after `later`.
+    /// The timed-out bulk operations that name a room whose members `later` changes, so that they may now affect other
+    /// sockets. They are grouped by the worker or emitter feed that issued them, omitting `own`.
     pub(crate) fn affected_by(&self, own: u64, later: &Bulk) -> Vec<(u64, Vec<Arc<Bulk>>)> {
         self.0.lock().affected_by(own, later)
     }
 
-    /// Completes when a removal has taken effect, or [`Causes::settle`] has ended the wait for it.
+    /// Completes when all shards have applied the given bulk operation, or [`Causes::settle`] has ended the wait for
+    /// it.
     pub(crate) async fn reached(&self, (source, position): Cause) {
         loop {
             let (standing, advanced) = {
@@ -161,11 +177,13 @@ impl Causes {
         }
     }
 
-    /// Completes when a link should no longer wait for a sender's removal. The wait adds to that link's `lag`.
+    /// Completes when a link has waited too long for a bulk operation of `source`. Adds the time waited to `lag`, which
+    /// is the waiting link's total delay.
     pub(crate) async fn overdue(&self, source: u64, lag: &mut Duration) {
         let mut length = Duration::ZERO;
         while let Some(Standing { passed, reached, quiet, .. }) = self.standing(source) {
-            // `reached > passed`: an earlier removal has timed out and is still missing, so do not wait again.
+            // `reached > passed` means that an earlier bulk operation of `source` has timed out and is still missing.
+            // The link then does not wait for `REMOVAL_LAG_MAX` again.
             if length >= REMOVAL_WAIT_MAX || (quiet >= REMOVAL_QUIET && (*lag >= REMOVAL_LAG_MAX || reached > passed)) {
                 return;
             }
@@ -178,17 +196,20 @@ impl Causes {
     }
 }
 
-/// One link's entry in [`Causes`]. Nothing waits for its sender once this is dropped.
+/// The handle with which a link reports its progress to [`Causes`], and waits for operations of other links. Dropping
+/// it records that the link has ended.
 pub(crate) struct Sender<'a> {
     causes: &'a Causes,
     source: u64,
-    /// Whether stamps may name its operations. Those on a direct TCP link can arrive before their node has seen them.
+    /// Whether a node forwards this link's operations with their causal dependencies. Only then may they become
+    /// dependencies of others, because on a direct TCP link they can arrive before the worker's own node has them.
     is_stamped: bool,
-    /// The position of the last operation for all nodes that the link has read, and of the last one sent to the shards.
+    /// The positions of the last operation for all nodes that the link has read (`collected`), and of the last one that
+    /// it has sent to the shards (`passed`).
     collected: u64,
     passed: u64,
     is_busy: bool,
-    /// How long the link has waited for causes since it last had no unread input.
+    /// How long the link has waited for causally earlier operations since it last had no unread input.
     lag: Duration,
 }
 
@@ -201,19 +222,22 @@ impl Sender<'_> {
         self.collected
     }
 
-    /// Names the sender's instance, whose senders share one allowance.
+    /// Records which node this link's worker or emitters belong to. All links from one node share one time budget for
+    /// delaying other links.
     pub(crate) fn set_node(&self, node: NodeId) {
         self.causes.0.lock().set_node(self.source, node);
     }
 
-    /// Sets whether the link has input to work on. A delay is then not the fault of its sender.
+    /// Sets whether the link has input to process. If it has, its operations are late because of this node, so the
+    /// delay is not charged to the sending instance.
     pub(crate) fn set_busy(&mut self, is_busy: bool) {
         if std::mem::replace(&mut self.is_busy, is_busy) != is_busy {
             self.causes.0.lock().set_busy(self.source, is_busy, self.is_stamped, clock::now());
         }
     }
 
-    /// Resets `lag`, because the link has read all its input. Until then even short waits add up.
+    /// Resets the link's total waiting time, because the link has read all its input. Until then even short waits add
+    /// up.
     pub(crate) fn note_drained(&mut self) {
         self.lag = Duration::ZERO;
     }
@@ -222,24 +246,25 @@ impl Sender<'_> {
         &mut self.lag
     }
 
-    /// Records a removal that the next flush includes.
+    /// Records a bulk join, leave or disconnect that the link will send to the shards with its next batches.
     pub(crate) fn note_removal(&self, bulk: &Arc<Bulk>) {
         self.causes.0.lock().note_removal(self.source, bulk, clock::now());
     }
 
-    /// Records that the next flush includes the operations up to `position`.
+    /// Records that the link's next batches for the shards include the operations up to `position`.
     pub(crate) fn collect(&mut self, position: u64) {
         self.collected = self.collected.max(position);
     }
 
-    /// Lets stamps name the collected operations. Must precede a flush, because a client can react to them at once.
+    /// Makes the operations that the link has read causal dependencies of what this node sends next. Call it before
+    /// sending them to the shards, because a client can react to them at once.
     pub(crate) fn begin_flush(&self) {
         if self.is_stamped && self.collected > self.passed {
             self.causes.note_seen(self.source, self.collected);
         }
     }
 
-    /// Must follow a flush. It releases the links that wait for these operations.
+    /// Wakes the links that wait for this link's operations. Call it after sending those operations to the shards.
     pub(crate) fn end_flush(&mut self) {
         if self.collected > self.passed {
             self.passed = self.collected;
@@ -247,7 +272,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Removes the causes that the link need not wait for.
+    /// Keeps in `stamp` only the causal dependencies that this link must still wait for.
     pub(crate) fn retain_missing(&self, stamp: &mut Stamp, metrics: &Metrics) {
         if !stamp.is_empty() {
             let skipped = self.causes.0.lock().retain_missing(stamp, clock::now());
@@ -255,7 +280,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Completes when the shards have been sent these causes, or their senders are so late that they become exempt.
+    /// Completes when the shards have been sent the operations that `stamp` lists. It stops waiting for an instance
+    /// that is so late that it becomes exempt from causal order.
     pub(crate) async fn wait_for(&mut self, mut stamp: Stamp, metrics: &Metrics) {
         metrics.worker_cause_waits.inc();
         let (mut length, mut tick) = (Duration::ZERO, pin!(next_tick(TICK)));
@@ -264,7 +290,7 @@ impl Sender<'_> {
             let (advanced, late) = {
                 let mut table = self.causes.0.lock();
                 metrics.worker_causes_skipped.inc_by(table.retain_missing(&mut stamp, since));
-                // Created under the lock, so that it misses no change.
+                // The wake-up future is created under the lock, so that it misses no change of the table.
                 let Some(advanced) = stamp.first().and_then(|(source, _)| table.advanced(*source)) else { return };
                 (advanced, table.late_senders(&stamp))
             };
@@ -283,7 +309,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Adds a wait that ends now to the allowances of the `late` senders. Returns those whose allowance is used up.
+    /// Charges the time just `waited` to the instances of the `late` workers and emitter feeds. Returns the members of
+    /// `late` whose instance has used up its time budget.
     fn charge(&mut self, mut late: Vec<u64>, waited: Duration) -> Vec<u64> {
         let free = FREE_LAG.checked_sub(self.lag);
         self.lag += waited;

@@ -92,9 +92,11 @@ pub(crate) enum Command {
     Envelope(Envelope),
     /// From the carrier of a link: whether the worker misses its pings.
     Stalled(bool),
-    /// From the carrier of a link: the operations of other senders that precede the next frames.
+    /// From the node that forwards the link: the operations of other workers and emitters that must be delivered before
+    /// the next frames.
     After(Stamp),
-    /// The removals of other senders that precede the next frames.
+    /// The bulk joins, leaves and disconnects of other workers and emitters that must be applied before the next
+    /// frames.
     AfterRemovals(Stamp),
 }
 
@@ -194,7 +196,8 @@ pub(crate) struct Hello {
     /// Whether this node supervises the worker.
     #[serde(skip)]
     pub(crate) is_own: bool,
-    /// The node has created this link for the operations of emitters or of an absent worker. Its output is unused.
+    /// Whether the node has created this link itself, to apply the operations of emitters or of a disconnected worker.
+    /// No process reads the frames that are sent on it.
     #[serde(skip)]
     pub(crate) is_unlisted: bool,
     /// The boot id of its kernel.
@@ -204,17 +207,19 @@ pub(crate) struct Hello {
     pub(crate) standby: bool,
     /// The worker receives a `PONG` for each pong of a client.
     pub(crate) pongs: bool,
-    /// The application's stock server is python-engineio, which accepts more than the protocol allows.
+    /// Whether the application uses python-engineio, whose server accepts more from clients than the protocol allows.
     pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
-    /// The worker receives `REMOVALS`.
+    /// Whether the worker accepts `REMOVALS` frames, which list the bulk operations of other workers and emitters.
     pub(crate) removals: bool,
-    /// The worker confirms each `JOINED` and `LEFT` with `SEEN`.
+    /// Whether the worker acknowledges each `JOINED` and `LEFT` frame with a `SEEN` frame.
     pub(crate) seen: bool,
-    /// The room names in the frames for the worker's sockets include their type: number or string.
+    /// Whether the room names in frames about the worker's sockets state their JavaScript type, so that the rooms 7 and
+    /// "7" differ.
     pub(crate) types: bool,
-    /// The worker replies to `PROBE`. The node refuses any other, because its package is older than 0.7.0.
+    /// Whether the worker replies to `PROBE` frames. The node refuses a worker that does not, because its package is
+    /// older than 0.7.0.
     pub(crate) probes: bool,
     /// The last publish before this link.
     pub(crate) number: u64,
@@ -305,7 +310,8 @@ impl Hello {
 /// A command for one connection.
 #[derive(Debug)]
 pub(crate) enum Action {
-    // If `rooms` is not empty, the packet is a broadcast to them, which the worker has kept until the admission.
+    // If `rooms` is not empty, the packet is a broadcast to those rooms that the worker has held back until it admitted
+    // the socket.
     Write { volatile: bool, packet: Packet, rooms: Vec<ByteString> },
     Admit(Admit),
     Membership { namespace: ByteString, change: Change },
@@ -353,7 +359,8 @@ impl Action {
 #[derive(Debug)]
 pub(crate) struct Admit {
     pub(crate) namespace: ByteString,
-    /// The worker has restored the session from its own memory. Only 0.7.0 does that, beside a worker of 0.1.0.
+    /// Whether the worker has restored the session from its own memory. Only a worker of release 0.7.0 does that, while
+    /// the cluster also has one of 0.1.0.
     pub(crate) is_from_memory: bool,
     /// The cluster holds the socket's session.
     pub(crate) session: bool,
@@ -415,7 +422,8 @@ impl Bulk {
         if let BulkAction::Membership(change) = &self.action { change.rooms() } else { &[] }
     }
 
-    /// Whether it joins or leaves no rooms. A worker thus notifies all nodes that it has changed one of its sockets.
+    /// Whether this is a join or leave with an empty list of rooms. A worker sends one to notify all nodes that it has
+    /// changed one of its own sockets.
     pub(crate) fn is_notice(&self) -> bool {
         matches!(&self.action, BulkAction::Membership(change) if change.rooms().is_empty())
     }
@@ -459,7 +467,7 @@ pub(crate) struct Range {
     pub(crate) before: Option<u64>,
     /// The joining client receives a notice with the position of each event.
     pub(crate) positions: bool,
-    /// The type of the room that is joined.
+    /// Whether the application named the joined room with a number or with a string.
     #[serde(rename = "type")]
     pub(crate) kind: Option<RoomType>,
 }

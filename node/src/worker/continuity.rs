@@ -87,7 +87,8 @@ impl Continuity {
         self.position_of(sender).is_some_and(|reached| reached > position)
     }
 
-    /// The position up to which this node has the operations of a sender without a link, directly or from a peer.
+    /// The position up to which this node has the operations of a worker or emitter feed that is not linked now. They
+    /// may have come directly or from a peer.
     pub(crate) fn position_of(&self, sender: &str) -> Option<u64> {
         self.absent.get(sender).map(|absent| absent.reached.position())
     }
@@ -140,7 +141,7 @@ impl Continuity {
         workers.into_iter().rev().take(count).map(|(worker, absent)| (worker.clone(), absent.reached)).collect()
     }
 
-    /// Whether a sender without a link may still return with the operations that this node lacks.
+    /// Whether a worker or emitter feed lost its link so recently that it may still reconnect and resend operations.
     pub(crate) fn awaits_return(&self, now: Instant) -> bool {
         self.absent.values().any(|absent| now < absent.since + RETURN_TIMEOUT)
     }

@@ -155,7 +155,8 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         105 => Command::Resent(fields.u64()?),
         106 => Command::SyncConnection { request: fields.u32()?, conn: fields.conn()? },
         107 => Command::Timings(fields.json()?),
-        // A worker of 0.7.0 sends `ADOPT` for a resumed socket that has no session. The socket stays without one.
+        // `ADOPT`, which a worker of release 0.7.0 sends for a resumed socket that has no recovery session. The frame
+        // is read and ignored.
         110 => {
             _ = (fields.conn()?, fields.namespace()?, fields.str()?);
             Command::Ping
@@ -212,8 +213,8 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
     })
 }
 
-/// Decodes a stamp. A worker's stamp names removals, and begins with a pair of zeros. A node of 0.7.0 skips that pair,
-/// and treats the rest as ordinary causes.
+/// Decodes a list of causal dependencies. A list that begins with a pair of zeros comes from a worker, and names bulk
+/// operations. A node of release 0.7.0 skips that pair, and treats the rest as ordinary dependencies.
 fn stamp(fields: &mut Fields) -> Result<Command, FieldError> {
     let causes = fields.list(|it| Ok((it.source()?, it.u64()?)))?;
     Ok(if let [(0, 0), removals @ ..] = &causes[..] {

@@ -57,12 +57,12 @@ impl Envelope {
     }
 }
 
-/// Whether these whole frames begin a link.
+/// Whether the first of these encoded frames is `HELLO`, which begins a link.
 pub(crate) fn is_hello(frames: &[u8]) -> bool {
     frames.get(4) == Some(&HELLO)
 }
 
-/// Whether these whole frames begin with a message for another worker.
+/// Whether the first of these encoded frames is `RELAY`, a message for another worker.
 pub(crate) fn is_relay(frames: &[u8]) -> bool {
     frames.get(4) == Some(&RELAY)
 }

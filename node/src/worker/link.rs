@@ -110,7 +110,8 @@ impl Link {
         &self.busy
     }
 
-    /// The present utilization of the worker's event loop in percent, if that is known. A blocked worker cannot report it.
+    /// The present utilization of the worker's event loop in percent, if known. A blocked worker cannot send reports,
+    /// so it counts as 100.
     pub(crate) fn utilization(&self, now: Instant) -> Option<u8> {
         if self.wait.is_blocked(now) { Some(100) } else { self.busy.percent(now) }
     }
@@ -293,7 +294,8 @@ impl Link {
         &self.wait
     }
 
-    /// Whether this node sends `PROBE` to measure the queueing delay. For a carried link, the worker's own node does.
+    /// Whether this node sends `PROBE` frames to measure the worker's queueing delay. If the worker's own node forwards
+    /// the link, that node measures the delay instead.
     pub(crate) fn is_probed(&self) -> bool {
         self.hello.carrier.is_none()
     }
@@ -329,13 +331,14 @@ impl Link {
         self.duty.is_serving()
     }
 
-    /// Whether a key of `workers.route_by` stays with this worker, although it hashes to another. Adding a worker then
-    /// moves no client. A standby gives its keys up to any other worker.
+    /// Whether this worker keeps a routing key (`workers.route_by`) that it serves, even if the key now hashes to
+    /// another worker. Adding a worker thus moves no client. A standby worker keeps no keys.
     pub(crate) fn keeps_keys(&self) -> bool {
         self.takes_clients() && !self.hello.standby
     }
 
-    /// Whether the worker must give up its clients. One that has only closed its server keeps them, as a stock server does.
+    /// Whether the worker must give up its clients because it no longer serves any. A worker whose application has only
+    /// closed its server keeps its clients, as a plain Socket.IO server does.
     pub(crate) fn must_have_no_clients(&self) -> bool {
         !self.is_serving() && self.read_profile(Profile::has_closed_server) != Some(true)
     }
@@ -355,22 +358,25 @@ impl Link {
         !self.is_stopping() && !self.has_ended()
     }
 
-    /// Whether the worker may get a page request, also if it is stopping.
+    /// Whether the worker may receive HTTP requests that are not for Socket.IO. This can be true while it is stopping.
     pub(crate) fn serves_pages(&self) -> bool {
         !self.has_ended() && self.is_serving() && !self.is_starting() && !self.is_replaced()
     }
 
-    /// Whether the worker accepts handshakes now. If it lingers, it may get only those with a key that it already has.
+    /// Whether the worker accepts handshakes now. This includes a worker that is only finishing its clients
+    /// (`lingers`), which may get handshakes for the routing keys that it already serves.
     pub(crate) fn takes_clients(&self) -> bool {
         self.is_open() && self.is_serving() && !self.is_starting()
     }
 
-    /// Whether the worker keeps its connections and its open keys, and gets no new key.
+    /// Whether the worker is finishing its clients after a reload or SIGTERM. It keeps its connections and its open
+    /// routing keys (`workers.route_by`), and gets no new key.
     pub(crate) fn lingers(&self) -> bool {
         self.duty.is_lingering()
     }
 
-    /// Whether the worker lingers, and also gets no pages and no clients without a key.
+    /// Whether the worker is finishing its clients while a newer process takes over. The newer one gets the plain HTTP
+    /// requests and the clients without a routing key.
     pub(crate) fn is_replaced(&self) -> bool {
         self.lingers() && !self.duty.is_last_resort()
     }
@@ -384,7 +390,7 @@ impl Link {
         self.hello.resume && self.duty.is_ready() && self.takes_new_clients() && !self.is_silent()
     }
 
-    /// Whether the process only emits, and gets no clients.
+    /// Whether the worker is a background process that only emits, and gets no clients.
     pub(crate) fn is_job(&self) -> bool {
         !self.is_stopping() && !self.is_serving() && !self.is_foreign()
     }

@@ -8,11 +8,11 @@ use mesh::room::RoomKey;
 
 use super::link::LinkId;
 
-/// The members of one room or namespace.
+/// The number of sockets in one room or namespace, and whether they belong to several workers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Occupancy {
     members: u64,
-    /// The worker of one member.
+    /// The worker of any one member, kept to detect a member on a different worker.
     link: Option<LinkId>,
     is_spread: bool,
 }
@@ -22,7 +22,7 @@ impl Occupancy {
         self.members
     }
 
-    /// Whether several workers have members.
+    /// Whether the members belong to more than one worker.
     pub(crate) fn is_spread(self) -> bool {
         self.is_spread
     }
@@ -34,19 +34,20 @@ impl Occupancy {
     }
 }
 
-/// The sockets of a shard or a node, at one moment.
+/// A snapshot of how many sockets a shard or a node has, and which rooms they are in.
 #[derive(Debug, Default)]
 pub(crate) struct Memberships {
     sockets: u64,
     total: u64,
     /// The sum of the squares of each socket's number of rooms.
     squares: u64,
-    /// Also has the namespaces. A room whose name contains its member's id is left out.
+    /// The member count of each room and namespace. A socket is not counted in a room whose name contains its own id.
     rooms: HashMap<RoomKey, Occupancy>,
 }
 
 impl Memberships {
-    /// Adds a socket. `rooms` includes the room of its namespace.
+    /// Counts a socket and its memberships. `rooms` must include the room with the empty name, which stands for the
+    /// namespace.
     pub(crate) fn add_socket<'a>(&mut self, id: &str, link: Option<LinkId>, rooms: impl Iterator<Item = &'a RoomKey>) {
         let mut count = 0;
         for key in rooms.filter(|key| key.room() != id && !super::rooms::is_hidden(key.room())) {
@@ -96,7 +97,8 @@ impl Memberships {
 
 #[cfg(test)]
 impl Memberships {
-    /// Each socket has the number of its worker, and the names of its rooms with spaces between them.
+    /// Builds a snapshot for tests. Each item is one socket: the number of its worker, and its room names separated by
+    /// spaces.
     pub(crate) fn of<'a>(sockets: impl IntoIterator<Item = (u64, &'a str)>) -> Memberships {
         let mut all = Memberships::default();
         for (link, names) in sockets {

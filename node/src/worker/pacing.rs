@@ -63,9 +63,11 @@ struct Outage {
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
     outage: Mutex<Outage>,
-    /// Tokio's mutex is fair, so its waiters are the queue of `workers.connect_rate`.
+    /// Queues the handshakes that wait for `workers.connect_rate`. Tokio's mutex is fair, so they proceed in order of
+    /// arrival.
     queue: sync::Mutex<()>,
-    /// The bucket of that rate. Its waiters are the head of the queue, and the handshakes that skip the queue.
+    /// The token bucket for `workers.connect_rate`. Only the head of `queue` and the handshakes that skip `queue` wait
+    /// for this lock.
     bucket: sync::Mutex<Bucket>,
 }
 
@@ -82,13 +84,15 @@ impl Turn<'_> {
 }
 
 impl Pacing {
-    /// Waits in the queue until the rate allows another handshake. Returns `None` for the rate 0.
+    /// Waits in the queue until the rate `per_second` allows another handshake. Returns `None` if the rate is 0, which
+    /// means no limit.
     pub(crate) async fn turn(&self, per_second: u64) -> Option<Turn<'_>> {
         let _head = self.queue.lock().await;
         self.next_turn(per_second).await
     }
 
-    /// Like [`Pacing::turn`], but ahead of all that wait behind the head of the queue.
+    /// Like [`Pacing::turn`], but skips the queue. The handshake competes only with the queue's head and with others
+    /// that skip it.
     pub(crate) async fn next_turn(&self, per_second: u64) -> Option<Turn<'_>> {
         let rate = Rate::per_second(per_second, 1 + per_second.div_ceil(BURST_SHARE))?;
         let bucket = self.bucket.lock().await;

@@ -30,14 +30,16 @@ pub(crate) struct Profile {
     http_port: Option<u16>,
     /// It has a handler for `online` or `offline`.
     presence: bool,
-    /// It runs under `starling start`, and passes handshakes through the application's HTTP server.
+    /// Whether the worker runs under `starling start`, and passes handshakes through the application's HTTP server.
     replays: bool,
     /// It has a listener for `connection_error`.
     connection_errors: bool,
-    /// It lingers: it keeps its connections and its keys of `workers.route_by`, and takes no new ones.
+    /// Whether the worker is finishing its clients: it keeps its connections and its routing keys (`workers.route_by`),
+    /// and takes no new ones.
     lingers: bool,
     peer_token: Option<PeerToken>,
-    /// Its process handles the stop signal, and has not begun to close the worker.
+    /// Whether the worker still serves after a stop signal: the application handles the signal itself, and has not
+    /// begun to close the worker.
     serves_after_signal: bool,
 }
 
@@ -68,7 +70,7 @@ impl fmt::Debug for PeerToken {
 }
 
 impl Profile {
-    /// Whether an application with handlers takes no more clients.
+    /// Whether the application has closed its Socket.IO server: it has handlers, but reports that it takes no clients.
     pub(crate) fn has_closed_server(&self) -> bool {
         self.handlers && self.clients == Some(false)
     }
@@ -164,7 +166,8 @@ impl Facts {
         })
     }
 
-    /// Whether a worker has the nodes' Socket.IO path, and so takes precedence over those that linked before it.
+    /// Whether a worker uses the same Socket.IO path as the nodes. Such a worker takes precedence over workers with
+    /// another path, even if they linked first.
     pub(crate) fn has_path(&self, profile: &Profile, node_path: &str) -> bool {
         self.path_of(profile) == Some(trim(node_path))
     }

@@ -7,8 +7,8 @@ use std::{cmp::Reverse, sync::Arc};
 
 use super::{command::Hello, link::Link, route::RouteKey};
 
-/// The key's worker. A silent worker keeps its keys, because it has their state, and the nodes may not agree that
-/// it is silent. A lingering worker gets only the keys that it reports as open.
+/// Chooses the worker for a routing key. An unresponsive worker keeps its keys, because it has their state, and the
+/// nodes may not agree that it is unresponsive. A worker that is only finishing its clients is never chosen here.
 pub(crate) fn worker<'a>(key: RouteKey, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
     links.filter(|link| link.takes_clients() && !link.lingers()).max_by_key(|link| rank(key, link))
 }

@@ -68,7 +68,7 @@ impl ReplayNames {
         index_of(config, frames).is_some_and(|index| self.is_active(index))
     }
 
-    /// Logs once that only a socket's own join has a replay.
+    /// Warns, once per node, that a socket gets replayed events only when its own process joins it to the room.
     pub(crate) fn explain_bulk_join(&self) {
         self.bulk_join.get_or_init(|| {
             tracing::warn!(
@@ -78,7 +78,7 @@ impl ReplayNames {
         });
     }
 
-    /// Logs a reason once for each name.
+    /// Warns that the event `name` is not stored for a replay, once for each pair of name and reason.
     pub(crate) fn explain(&self, name: &str, why: Unstored) {
         if self.explained.lock().insert((name.to_owned(), why)) {
             tracing::warn!("{:?} is delivered but not stored for replay when it {}", name, why.as_str());

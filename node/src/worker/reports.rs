@@ -36,7 +36,8 @@ pub(crate) struct Report {
     pub(crate) serial: u64,
     /// False for a withdrawal.
     pub(crate) is_quiet: bool,
-    /// Set in a withdrawal after which the worker makes no report, because the session gets too many events.
+    /// Set when the worker withdraws its snapshot of a session and will not send a new one, because the session
+    /// receives too many events.
     #[serde(default)]
     pub(crate) is_busy: bool,
     pub(crate) park: Park,

@@ -15,7 +15,7 @@ const PUBLISH: u8 = 78;
 const PARK: u8 = 93;
 const RESENT: u8 = 105;
 
-/// The field `seq` of a broadcast, which only nodes of 0.7.0 use.
+/// The placeholder for the field `seq` of a broadcast frame. Only nodes of release 0.7.0 read that field.
 const SEQ: u64 = 0;
 
 /// Appends `RESENT` and the frame of a command for which [`Command::is_shared`] holds. A `PUBLISH` becomes a marker.

@@ -1,4 +1,4 @@
-//! Which event names of `replay.retain` have *values*, that is stored newest events, and since when.
+//! Tracks for which event names of `replay.retain` each room's newest event (its *value*) is stored, and since when.
 //!
 //! A name is *active* while every node of the cluster retains it. At other times its events are not stored, so the values
 //! from before would be stale. Each name therefore has a *floor*: the time from which it has been active without a break.
@@ -18,25 +18,29 @@ use parking_lot::Mutex;
 use crate::{config::Replay, files::durable, formats::head::Head};
 
 const FILE: &str = "retained.json";
-/// The floor of a name that is not active.
+/// The cutoff time for an event name that some node does not retain. No stored event of such a name is sent.
 const INACTIVE: u64 = u64::MAX;
-/// A floor that is less than this old is not raised again: it already excludes the value that could not be removed.
+/// The least time between two raises of an event name's cutoff time. A more recent cutoff already excludes the outdated
+/// event that could not be deleted.
 const RAISE_MS: u64 = 10_000;
 
-/// The floor of each name, in Unix milliseconds.
+/// The cutoff time (*floor*) of each retained event name, in Unix milliseconds. Events stored before it are not sent.
 pub(crate) type Floors = BTreeMap<String, u64>;
 
-/// What all threads share about the retained names.
+/// Node-wide state for `replay.retain`: which event names all nodes retain, and from when their stored events are
+/// valid.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedNames {
-    /// Also has the names that only a peer or an earlier start has retained, because their values may still be stored.
+    /// The cutoff time of each event name. It includes names that only a peer or an earlier run has retained, because
+    /// their events may still be stored.
     floors: ArcSwap<Floors>,
-    /// Locked while the floors change.
+    /// The file in which `floors` is saved, if the store is on disk. The lock also serializes changes to `floors`.
     file: Mutex<Option<PathBuf>>,
 }
 
 impl RetainedNames {
-    /// Loads the floors of the previous start from `dir`, the folder of a store on disk.
+    /// Initializes the cutoff times of the retained event names from those that the previous run saved in `dir`. `dir`
+    /// is `None` if the store is not on disk.
     pub(crate) fn open(&self, config: &Replay, dir: Option<&Path>, now_ms: u64) {
         let mut file = self.file.lock();
         *file = dir.map(|dir| dir.join(FILE));
@@ -47,7 +51,8 @@ impl RetainedNames {
         self.replace(floors, file.as_deref());
     }
 
-    /// Updates the floors from the [`RetainedNames::advertised`] of each other node.
+    /// Updates the cutoff times of the retained event names from each peer's [`RetainedNames::advertised`]. A name that
+    /// any peer lacks becomes inactive.
     pub(crate) fn note_peers<'a>(
         &self,
         config: &Replay,
@@ -72,7 +77,8 @@ impl RetainedNames {
         self.replace(floors, file.as_deref());
     }
 
-    /// Raises the floor of an active name, because a value that is outdated could not be removed.
+    /// Invalidates the stored events of `name` in all rooms by raising its cutoff time to now. It is called when an
+    /// outdated retained event could not be deleted.
     pub(crate) fn end_values(&self, name: &str, now_ms: u64) {
         let file = self.file.lock();
         if self.floor(name).is_some_and(|floor| floor + RAISE_MS <= now_ms) {
@@ -83,17 +89,18 @@ impl RetainedNames {
         }
     }
 
-    /// The floors of this node's own names, for its peers.
+    /// The cutoff time of each event name in this node's `replay.retain`, to send to its peers.
     pub(crate) fn advertised(&self, config: &Replay) -> Floors {
         config.retain.iter().map(|name| (name.clone(), self.floor(name).unwrap_or(INACTIVE))).collect()
     }
 
-    /// The floor of an active name.
+    /// The time from which stored events of `name` are valid, in Unix milliseconds. `None` unless every node retains
+    /// the name.
     pub(crate) fn floor(&self, name: &str) -> Option<u64> {
         self.floors.load().get(name).copied().filter(|floor| *floor != INACTIVE)
     }
 
-    /// Every name that may have stored values.
+    /// Every event name for which retained events may be stored, including names that are no longer retained.
     pub(crate) fn known(&self) -> Vec<String> {
         self.floors.load().keys().cloned().collect()
     }
@@ -108,7 +115,8 @@ impl RetainedNames {
     }
 }
 
-/// The floor of a name that is active now.
+/// The cutoff time for an event name that all nodes retain now: 0 for a new name, now for one that was inactive, and
+/// otherwise unchanged.
 fn activated(before: Option<u64>, now_ms: u64) -> u64 {
     before.map_or(0, |floor| if floor == INACTIVE { now_ms } else { floor })
 }

@@ -11,17 +11,20 @@ use std::{borrow::Cow, collections::BTreeMap, iter::repeat};
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-/// The prefixes of marks. They have the form of the mesh's tags, so a node of 0.7.0 ignores one among the excepted
-/// rooms of a stored message. They must not change, because they are stored.
+/// The prefixes of the hidden rooms (*marks*) that record whether a socket joined a room as a number, a string or both.
+/// They look like the mesh's tags, so a node of 0.7.0 ignores one among the excepted rooms of a stored message. They
+/// must not change, because they are stored.
 const ONLY_NUMBER: &str = "\0N.";
 const ONLY_TEXT: &str = "\0T.";
 const BOTH: &str = "\0B.";
-/// The prefixes that give a room name a type, in the frames for one socket.
+/// The prefixes that state whether a room name is a number or a string, in worker frames about a single socket.
 const AS_NUMBER: &str = "\0type n ";
 const AS_TEXT: &str = "\0type t ";
-/// The prefix of an additional last entry in a target's `except`, which holds its [`Types`].
+/// The prefix of an extra entry at the end of an operation's `except` list. That entry is no room: it holds the
+/// [`Types`] of the operation's room names.
 const TRAILER: &str = "\0types ";
-/// The flags that replace the trailers `n` and `t`. A node of 0.7.0 stores no event with a trailer for a replay.
+/// Frame flags for an operation whose only typed name is its first room, as a number or a string. They replace the
+/// `TRAILER` entry, because a node of 0.7.0 does not store an event with that entry for a replay.
 const NUMBER_FLAG: u8 = 32;
 const TEXT_FLAG: u8 = 64;
 
@@ -33,12 +36,14 @@ pub(crate) enum RoomType {
 }
 
 impl RoomType {
-    /// The mark of the members of `room` that an operation of this type does not concern.
+    /// The hidden room of the sockets that joined `room` only with the other type, such as "7" instead of 7. An
+    /// operation of this type must skip them.
     pub(crate) fn foreign_mark(self, room: &str) -> String {
         [if self == RoomType::Number { ONLY_TEXT } else { ONLY_NUMBER }, room].concat()
     }
 
-    /// Whether this excepted room shows that a stored message is for the other type.
+    /// Whether `name`, from a stored message's `except` list, excludes the members of this type. The message is then
+    /// for the room of the other type.
     pub(crate) fn is_excepted_by(self, name: &str) -> bool {
         name.starts_with(if self == RoomType::Number { ONLY_NUMBER } else { ONLY_TEXT })
     }
@@ -48,18 +53,19 @@ pub(crate) fn is_mark(name: &str) -> bool {
     name.starts_with('\0') && [ONLY_NUMBER, ONLY_TEXT, BOTH].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Whether a JavaScript number could have this text. The type of any other room is ignored.
+/// Whether `name` could be a JavaScript number converted to a string. For any other room name the type is ignored.
 fn may_be_number(name: &str) -> bool {
     matches!(name.as_bytes().first(), Some(b'0'..=b'9' | b'-')) || matches!(name, "Infinity" | "NaN")
 }
 
-/// Splits a room name from the frames for one socket into the plain name and its type.
+/// Splits a room name, as a worker sends it for a single socket, into the plain name and the type that its prefix
+/// states.
 pub(crate) fn parse_name(name: &str) -> (&str, Option<RoomType>) {
     let typed = |prefix, kind| Some((name.strip_prefix(prefix).filter(|rest| may_be_number(rest))?, Some(kind)));
     typed(AS_NUMBER, RoomType::Number).or_else(|| typed(AS_TEXT, RoomType::Text)).unwrap_or((name, None))
 }
 
-/// Reverses [`parse_name`].
+/// Prefixes a room name with its type, number or string. This reverses [`parse_name`].
 pub(crate) fn typed_name(name: &str, kind: Option<RoomType>) -> ByteString {
     [kind.map_or("", |kind| if kind == RoomType::Number { AS_NUMBER } else { AS_TEXT }), name].concat().into()
 }
@@ -71,18 +77,19 @@ pub(crate) struct Step {
     pub(crate) kind: Option<RoomType>,
 }
 
-/// Whether a socket is in the room of a name, and with which type.
+/// Whether a socket is in a room, and whether it joined with the name as a number (7), a string ("7") or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Member {
     No,
-    /// It has joined without a type. A leave of either type removes it.
+    /// The socket joined without stating a type. Leaving the room as a number or as a string removes it.
     Untyped,
     Only(RoomType),
     Both,
 }
 
 impl Member {
-    /// The socket's membership in the room `name`. `is_in` tests whether it is in a room or has a mark.
+    /// Determines how a socket is a member of the room `name`. `is_in` tests whether the socket is in a given room,
+    /// including the hidden rooms that record the type.
     pub(crate) fn of(name: &str, is_in: impl Fn(&str) -> bool) -> Member {
         if !is_in(name) {
             return Member::No;
@@ -91,7 +98,7 @@ impl Member {
         typed.into_iter().find(|it| it.mark(name).is_some_and(|mark| is_in(&mark))).unwrap_or(Member::Untyped)
     }
 
-    /// Whether an operation of this type concerns it.
+    /// Whether an operation that names the room with the type `kind` applies to this member. `None` matches both types.
     pub(crate) fn matches(self, kind: Option<RoomType>) -> bool {
         match self {
             Member::No => false,
@@ -121,7 +128,7 @@ impl Member {
         may_be_number(name).then(|| [prefix, name].concat())
     }
 
-    /// The types of the joins that lead to it.
+    /// The type of each join that is needed to recreate this membership.
     pub(crate) fn kinds(self) -> &'static [Option<RoomType>] {
         match self {
             Member::No => &[],
@@ -133,7 +140,8 @@ impl Member {
     }
 }
 
-/// The rooms and marks that a socket joins, and those that it leaves, in a bulk operation.
+/// The rooms that a bulk join or leave makes one socket join, and those that it makes the socket leave. Both lists
+/// include the hidden rooms that record whether a name is a number or a string.
 pub(crate) fn effects<'a>(
     rooms: impl Iterator<Item = (&'a str, Option<RoomType>)>,
     joins: bool,
@@ -156,23 +164,26 @@ pub(crate) fn effects<'a>(
     (joined, left)
 }
 
-/// One of the lists of names in an operation.
+/// Selects one of an operation's lists of room names.
 #[derive(Clone, Copy)]
 pub(crate) enum Part {
     Rooms,
     Except,
-    /// The rooms of a bulk join or leave.
+    /// The rooms that a bulk operation makes its sockets join or leave.
     Changed,
 }
 
-/// The types of an operation's names: `n`, `t` or `-` for each, with a comma between two [`Part`]s. It may end early.
+/// The types of the room names in an operation, one letter each: `n` for a number, `t` for text, `-` for none. Commas
+/// separate the lists, in the order of [`Part`]. Missing letters count as `-`.
 ///
-/// A part that is only `s` has socket ids, as in Python's calls that take a `sid`. Those select no room of that name.
+/// A list whose letters are just `s` has socket ids, as in Python's calls that take a `sid`. An id selects that socket,
+/// and not a room of the same name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Types(Cow<'static, str>);
 
 impl Types {
-    /// Reads the flags of a target, or else removes the trailer from its exceptions.
+    /// Reads the room types of an operation from the frame's `flags`, or else from the last entry of `except`, which it
+    /// removes.
     pub(super) fn take(except: &mut Vec<ByteString>, flags: u8) -> Types {
         if flags & (NUMBER_FLAG | TEXT_FLAG) != 0 {
             return Types(Cow::Borrowed(if flags & NUMBER_FLAG == 0 { "t" } else { "n" }));
@@ -181,7 +192,8 @@ impl Types {
         trailer.map_or_else(Types::default, |trailer| Types(trailer[TRAILER.len()..].to_owned().into()))
     }
 
-    /// Reverses [`Types::take`], and returns the flags.
+    /// Encodes the room types as the returned frame flags or as an extra entry of `except`. This reverses
+    /// [`Types::take`].
     pub(super) fn put(&self, except: &mut Vec<ByteString>, has_flags: bool) -> u8 {
         match &*self.0 {
             "" => {}
@@ -208,7 +220,7 @@ impl Types {
         if self.is_empty() { "" } else { self.0.split(',').nth(part as usize).unwrap_or_default() }
     }
 
-    /// Pairs the names of one list with their types.
+    /// Pairs each room name in `names`, the operation's list `part`, with its type: number, string or none.
     pub(crate) fn of<'a, N: AsRef<str>>(
         &'a self,
         part: Part,
@@ -223,7 +235,8 @@ impl Types {
         })
     }
 
-    /// Whether an operation on `rooms`, or without any on all sockets, selects the socket with this `id`.
+    /// Whether an operation for `rooms` minus `except` selects the socket `id`. Empty `rooms` means all sockets.
+    /// `member` returns the socket's membership in a room.
     pub(crate) fn selects<N: AsRef<str>>(
         &self,
         rooms: &[N],

@@ -17,7 +17,7 @@ pub(crate) fn escape(name: &str) -> Cow<'_, str> {
     if is_internal { format!("{ESCAPE}{name}").into() } else { name.into() }
 }
 
-/// Whether a socket's room is one that workers and listings do not see.
+/// Whether this is an internal room, for a user or a room's type, that is hidden from workers and listings.
 pub(crate) fn is_hidden(name: &str) -> bool {
     user::is_room(name) || room_types::is_mark(name)
 }

@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::route_by::RouteBy;
 
-/// The node warns of a wrong name if this many first handshakes have no key. A single one may come from a lobby page.
+/// The node warns that `workers.route_by` may be wrong if its first N handshakes all lack a routing key. One is not
+/// enough, because it may come from a lobby page.
 const MISSES_TO_WARN: u8 = 3;
 
 /// The hash of the value that `workers.route_by` names.
@@ -29,7 +30,8 @@ impl RouteKey {
         NonZeroU64::new(u64::from_str_radix(text, 16).ok()?).map(RouteKey)
     }
 
-    /// The key of a handshake, if it has one. If it lacks the configured name, that name in lower case also matches.
+    /// The routing key of a handshake, if it has one. If the configured query parameter or cookie is missing, its name
+    /// in lower case is tried too.
     pub(crate) fn of_request<B>(by: &RouteBy, request: &Request<B>) -> Option<RouteKey> {
         match by {
             RouteBy::Query(name) => {
@@ -62,15 +64,17 @@ impl fmt::Display for RouteKey {
     }
 }
 
-/// Notices that the clients do not send the value that `workers.route_by` names.
+/// Detects that clients do not send the query parameter, cookie or header that `workers.route_by` names.
 #[derive(Debug, Default)]
 pub(crate) struct KeyCheck {
-    /// Stays at `MISSES_TO_WARN` once a handshake has had a key, or the warning has been logged.
+    /// Counts the first handshakes without a routing key. It stays at `MISSES_TO_WARN` once a handshake has had a key,
+    /// or the warning has been logged.
     misses: AtomicU8,
 }
 
 impl KeyCheck {
-    /// Records a handshake. Returns true once, if none of the first ones has had a key.
+    /// Records whether a handshake had a routing key. Returns true exactly once, if the first `MISSES_TO_WARN` all had
+    /// none.
     pub(crate) fn is_never_found(&self, key: Option<RouteKey>) -> bool {
         let next = |misses| (misses < MISSES_TO_WARN).then(|| if key.is_some() { MISSES_TO_WARN } else { misses + 1 });
         self.misses.try_update(Relaxed, Relaxed, next) == Ok(MISSES_TO_WARN - 1) && key.is_none()

@@ -53,7 +53,8 @@ pub(crate) struct Extract {
     /// The position of the last visible operation before those.
     pub(crate) lost: u64,
     pub(crate) rooms: Option<Box<RoomRecord>>,
-    /// The removals of other senders that may have caused those operations. A node of 0.7.0 names none.
+    /// The bulk joins, leaves and disconnects of other workers and emitters that must be applied before `frames`. A
+    /// node of release 0.7.0 lists none.
     #[serde(default)]
     pub(crate) removals: Stamp,
 }
@@ -180,7 +181,8 @@ impl Tails {
         Some(Extract { after, upto: state.end.last, frames, lost, rooms: state.rooms.since(reached), removals })
     }
 
-    /// A sender's removals after a position, or `None` if this node has no tail of it.
+    /// The bulk joins, leaves and disconnects that a worker or emitter issued after position `after`. `None` if this
+    /// node keeps no recent operations of that sender.
     pub(crate) fn removals(&self, sender: &str, after: u64) -> Option<Missed> {
         let tails = self.0.lock();
         let state = tails.get(sender)?.lock();

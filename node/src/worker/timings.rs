@@ -23,11 +23,11 @@ pub(crate) struct Timings {
     /// How many queries have resolved without a silent node or worker.
     incomplete_queries: u32,
     exception: Option<Box<Exception>>,
-    /// The frame is the reply to a `PROBE`.
+    /// Whether this frame is the worker's reply to a `PROBE`, with which the node measures the queueing delay.
     probed: bool,
 }
 
-/// The busy time in one report.
+/// How long a worker's event loop was busy during the period of one report, and the length of that period.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BusyTime {
     pub(crate) busy_ms: u32,
@@ -50,7 +50,7 @@ impl Timings {
         self.busy_ms.map(|busy_ms| BusyTime { busy_ms, elapsed_ms: self.elapsed_ms })
     }
 
-    /// How long the handlers of each event have run in all.
+    /// For each event name, the total running time of its handlers in this report.
     pub(crate) fn running_times(&self) -> impl Iterator<Item = (&str, Duration)> {
         self.handlers.iter().map(|(name, times)| (name.as_str(), Duration::from_micros(times.micros)))
     }

@@ -24,17 +24,19 @@ use self::seen::Seen;
 use super::PUBLISH_ID_PREFIX;
 use crate::{policy::value_log, runtime::clock};
 
-/// The most bytes of a node's writes that are not committed yet.
+/// The byte budget of one node for writes of retained events that are not committed yet.
 pub(crate) const PENDING_BYTES: usize = 16 << 20;
-/// What a write is charged in addition to its event.
+/// The bytes that each write of a retained event counts against `PENDING_BYTES`, in addition to its payload.
 const WRITE_BYTES: usize = 512;
-/// The prefix of the entry in `except` that holds a stamp and an event's key. It has the form of the mesh's tags, so it
-/// excepts no socket on any release. It must not change, because it is stored.
+/// The prefix of an extra entry in a stored message's `except` list, which holds a retained event's timestamp and
+/// `EventKey`. It looks like the mesh's tags, so it excepts no socket on any release. It must not change, because it is
+/// stored.
 const TAG: &str = "\0V.";
-/// The longest delay of a write. If one with a lower stamp is stored even later, the clocks were set back.
+/// The longest time that a retained event can take to be stored. If an event with an older timestamp is stored more
+/// than this after a newer one, the clocks were set back, and the event stored last wins.
 const DELAY_MS_MAX: u64 = 60_000;
 
-/// Identifies a worker's or an emitter's broadcast on every node.
+/// A hash that identifies a worker's or an emitter's broadcast, and is the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EventKey(u64);
 
@@ -43,7 +45,7 @@ impl EventKey {
         EventKey(xxh3_64(id.as_bytes()) | 1)
     }
 
-    /// For a broadcast without an id. An equal event has the same key.
+    /// The key for a broadcast that has no publish id, computed from its content. Equal events thus share a key.
     pub(crate) fn of_content(frames: &[u8]) -> EventKey {
         EventKey(xxh3_64(frames) & !1)
     }
@@ -53,16 +55,19 @@ impl EventKey {
     }
 }
 
-/// Orders a write among the others of its log.
+/// The timestamp and identity of a retained event. Among the events stored for one room and name, the latest timestamp
+/// wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) time_us: u64,
-    /// Absent for an event of the HTTP API or the Redis bridge, which only the nodes with members receive.
+    /// Identifies the broadcast. `None` for an event of the HTTP API or the Redis bridge, because only the nodes with
+    /// members of the room receive those.
     pub(crate) event: Option<EventKey>,
 }
 
 impl Stamp {
-    /// The stamp of a stored write. One of 0.7.0 has none, and gets the time at which its owner stored it.
+    /// Reads the timestamp and identity of a stored retained event. Release 0.7.0 stored no timestamp, so its events
+    /// get the time at which the room's owner stored them.
     pub(crate) fn of(frame: &Frame) -> Stamp {
         Stamp::stored_in(frame).unwrap_or_else(|| Stamp {
             time_us: frame.time_ms.saturating_mul(1_000),
@@ -82,7 +87,8 @@ impl Stamp {
     }
 }
 
-/// The write that holds the value, among the last writes of a log, which are given oldest first.
+/// Picks a room's current retained event, or its deletion, by timestamp. `frames` are the last stored writes for that
+/// room and event name, oldest first.
 pub(crate) fn newest(frames: &[Arc<Frame>]) -> Option<&Arc<Frame>> {
     frames.iter().reduce(|earlier, later| {
         let stamps = Stamp::stored_in(earlier).zip(Stamp::stored_in(later));
@@ -91,35 +97,36 @@ pub(crate) fn newest(frames: &[Arc<Frame>]) -> Option<&Arc<Frame>> {
     })
 }
 
-/// Whether a write leaves its room without a value.
+/// Whether this stored write deletes the room's retained event.
 pub(crate) fn is_removal(frame: &Frame) -> bool {
     frame.payload.is_empty()
 }
 
-/// An event that becomes a room's value.
+/// The broadcast that is stored as a room's retained event.
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
-    /// The id of a worker's publish, or empty.
+    /// The deduplication id of the worker's publish, or empty if the broadcast has none.
     pub(crate) id: ByteString,
     pub(crate) except: Vec<ByteString>,
     pub(crate) payload: Bytes,
 }
 
-/// A new value for a log, or the removal of its value.
+/// A pending write that replaces or deletes the retained event of one room and event name.
 #[derive(Debug)]
 pub(crate) struct Write {
     log: RoomKey,
     stamp: Stamp,
     content: Option<Content>,
-    /// The idempotency key of an event of the HTTP API or the Redis bridge, or empty. The log must receive it even if
-    /// the value is never stored, because only the log can tell that a repeated publish is not the newest event.
+    /// The idempotency key of an event of the HTTP API or the Redis bridge, or empty. The key must be stored even if
+    /// the event is not, because only the stored keys reveal that a retried publish is not the newest event.
     key: ByteString,
-    /// Its part of [`PENDING_BYTES`].
+    /// This write's share of the [`PENDING_BYTES`] budget, released when the write is dropped.
     _share: Arc<OwnedSemaphorePermit>,
 }
 
 impl Write {
-    /// `share` must cover [`Write::bytes`].
+    /// Creates a write to the hidden room `log`. Without `content`, it deletes the retained event. `share` must hold
+    /// [`Write::bytes`] permits of the byte budget.
     pub(crate) fn new(log: RoomKey, stamp: Stamp, content: Option<Content>, share: Arc<OwnedSemaphorePermit>) -> Write {
         Write { log, stamp, content, key: ByteString::new(), _share: share }
     }
@@ -128,7 +135,8 @@ impl Write {
         Write { key, ..self }
     }
 
-    /// What the log must still receive of a write that a newer one has replaced: a removal with its idempotency key.
+    /// Converts a write that a newer one has superseded into a deletion that only stores its idempotency key. `None` if
+    /// the write has no key.
     pub(crate) fn into_key(mut self) -> Option<Publish> {
         self.make_removal();
         (!self.key.is_empty()).then(|| self.message())
@@ -154,7 +162,8 @@ impl Write {
         self.content = None;
     }
 
-    /// The message that stores this write. A removal excepts the room itself, so that 0.7.0 sends it to no member.
+    /// The message to publish for this write. A deletion excepts the application's room itself, so that a node of 0.7.0
+    /// sends it to no member.
     pub(crate) fn message(&self) -> Publish {
         let Content { id, mut except, payload } = self.content.clone().unwrap_or_else(|| Content {
             id: ByteString::new(),
@@ -167,10 +176,11 @@ impl Write {
     }
 }
 
-/// The cluster's time, the budget of the writes, and the last event for each log.
+/// Node-wide state for `replay.retain`: the clock that orders retained events, the byte budget for uncommitted writes,
+/// and the last event received for each room and event name.
 #[derive(Debug)]
 pub(crate) struct Values {
-    /// How far the cluster's time is ahead of this node's clock.
+    /// How far the fastest clock in the cluster is ahead of this node's clock.
     lead_us: AtomicU64,
     last_us: AtomicU64,
     free: Arc<Semaphore>,
@@ -185,14 +195,15 @@ impl Default for Values {
 }
 
 impl Values {
-    /// The cluster's time. Each call returns a later one.
+    /// A timestamp for ordering retained events, which follows the fastest clock in the cluster. Each call returns a
+    /// later one.
     pub(crate) fn now_us(&self) -> u64 {
         let now = clock::wall_us().saturating_add(self.lead_us.load(Relaxed));
         let next = |last: u64| now.max(last.saturating_add(1));
         next(self.last_us.update(Relaxed, Relaxed, next))
     }
 
-    /// Advances the cluster's time to the [`Values::now_us`] that a peer has just sent, if that is ahead.
+    /// Moves this node's clock for retained events forward to a peer's [`Values::now_us`], if the peer is ahead.
     pub(crate) fn note_peer_time(&self, time_us: u64) {
         self.lead_us.fetch_max(time_us.saturating_sub(clock::wall_us()), Relaxed);
     }
@@ -201,7 +212,7 @@ impl Values {
         self.seen.lock()
     }
 
-    /// The part of [`PENDING_BYTES`] that is not in use.
+    /// The semaphore whose permits are the unused bytes of [`PENDING_BYTES`].
     pub(crate) fn free(&self) -> &Arc<Semaphore> {
         &self.free
     }
@@ -210,7 +221,8 @@ impl Values {
         PENDING_BYTES - self.free.available_permits()
     }
 
-    /// Creates a write, unless the budget is used up.
+    /// Creates a write of a retained event. Returns `None` if the byte budget for uncommitted writes has no room for
+    /// it.
     pub(crate) fn try_write(&self, log: RoomKey, stamp: Stamp, content: Option<Content>) -> Option<Write> {
         let bytes = u32::try_from(Write::bytes(content.as_ref()).min(PENDING_BYTES)).ok()?;
         let share = self.free.clone().try_acquire_many_owned(bytes).ok()?;
@@ -227,7 +239,7 @@ pub(crate) mod tests {
         value_log::of(&RoomKey::new("/", "final"), "score")
     }
 
-    /// A write of `payload`, or without one a removal.
+    /// A write that stores `payload` as the retained event, or deletes the retained event if `payload` is `None`.
     pub(crate) fn write(time_us: u64, event: Option<EventKey>, payload: Option<&'static str>) -> Write {
         let content = payload.map(|it| Content { id: ByteString::new(), except: Vec::new(), payload: it.into() });
         Values::default().try_write(log(), Stamp { time_us, event }, content).unwrap()

@@ -14,32 +14,37 @@ pub(crate) enum Verdict {
 
 #[derive(Debug)]
 pub(crate) struct Acceptance {
-    /// They are added to the handshake response.
+    /// Headers to add to the handshake response.
     pub(crate) headers: HeaderMap,
-    /// Present if the node has requested them, and the worker's release has them.
+    /// What the application's middleware did with the request. `None` if the node did not request this, or the worker
+    /// is too old to report it.
     pub(crate) findings: Option<Findings>,
 }
 
-/// What the application's guards have made of a handshake. The default stands for no guards.
+/// What the application's *guards*, such as middleware and `allowRequest`, did with a handshake request. Two nodes
+/// compare it before a session moves between them. The default means that there are no guards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Findings {
-    /// A hash of what they have left on the request.
+    /// A hash of the properties that the application's middleware has left on the request.
     pub(crate) digest: String,
     /// A hash for each property of the request, which together cover the same as `digest`. A worker may omit them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) properties: Option<BTreeMap<String, String>>,
-    /// Whether a guard has seen the request.
+    /// Whether any middleware or other check of the application has seen the request.
     pub(crate) guarded: bool,
-    /// Whether one has seen it that a stock server runs only once for a session.
+    /// Whether a check has seen the request that a plain Socket.IO server runs only once per session, such as
+    /// `allowRequest`.
     pub(crate) once: bool,
-    /// Whether they have loaded the session that the request's cookie names. Only this node needs that.
+    /// Whether the middleware has loaded the application's session that the request's cookie names. It is not sent to
+    /// other nodes, because only this node uses it.
     #[serde(skip_serializing)]
     pub(crate) session: bool,
 }
 
 impl Findings {
-    /// Leaves these properties out of comparisons. One that only the other side keeps still differs.
+    /// Drops the request properties in `names`, so that comparisons ignore them. If the other node does not drop them
+    /// too, they count as differences.
     pub(crate) fn ignoring(mut self, names: &[String]) -> Findings {
         if let Some(properties) = &mut self.properties {
             properties.retain(|name, _| !names.contains(name));
@@ -47,13 +52,15 @@ impl Findings {
         self
     }
 
-    /// Whether two workers' findings match. It ignores `session`, which the digest and the properties each cover.
+    /// Whether the middleware of two workers had the same result for a handshake. `session` is not compared, because
+    /// `digest` and `properties` each cover it.
     pub(crate) fn agree_with(&self, other: &Findings) -> bool {
         let has_same_properties = self.properties.is_some() && self.properties == other.properties;
         (self.guarded, self.once) == (other.guarded, other.once) && (self.digest == other.digest || has_same_properties)
     }
 
-    /// The names of the properties that differ or that one side lacks. Empty unless both workers have listed theirs.
+    /// The names of the request properties that differ between two workers, or that only one has. Empty unless both
+    /// workers have listed their properties.
     pub(crate) fn differences<'a>(&'a self, other: &'a Findings) -> BTreeSet<&'a str> {
         let (Some(own), Some(others)) = (&self.properties, &other.properties) else { return BTreeSet::new() };
         own.keys().chain(others.keys()).filter(|name| own.get(*name) != others.get(*name)).map(String::as_str).collect()

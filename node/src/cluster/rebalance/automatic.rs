@@ -1,8 +1,8 @@
-//! Begins a rebalance without a command, as `cluster.balance` allows.
+//! Begins a rebalance without an operator's command, as `cluster.balance` allows.
 //!
 //! Invariants:
-//! - A node requests the others' reports only while it is overloaded or has recently shed for that, or as the first
-//!   member after a node has joined.
+//! - A node requests the other nodes' load reports only while it is overloaded, soon after it has disconnected clients
+//!   because of an overload, or as the member with the lowest ordinal after a node has joined.
 //! - Nothing moves unless every member replies.
 
 use std::{future::pending, time::Duration};
@@ -32,23 +32,24 @@ use crate::{
     trace::{Kind, Note},
 };
 
-/// The kind of the mesh request.
+/// The name of the requests that nodes exchange for automatic rebalances.
 pub(crate) const KIND: &str = "balance";
-/// The disconnects per second of all nodes together, within the durations of `ROUND`.
+/// The target rate of disconnects per second for the whole cluster. The first round's length is computed from it, then
+/// clamped to the limits in `ROUND`.
 const RATE: u64 = 100;
 const ROUND: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
 
-/// A request of the kind [`KIND`].
+/// A request from one node to another during an automatic rebalance.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Call {
-    /// The reply is a [`Standing`].
+    /// Requests the node's load report. The reply is a [`Standing`].
     Report,
-    /// The reply is an encoded `RebalanceProgress`.
+    /// Makes the node begin to disconnect clients. The reply is an encoded `RebalanceProgress`.
     Begin(RebalanceCommand),
 }
 
-/// The reply to a peer's request.
+/// Handles a peer's encoded `Call`, and returns the reply. `None` if the request is malformed.
 pub(crate) fn reply(local: &Rebalancer, request: &[u8]) -> Option<Vec<u8>> {
     Some(match serde_json::from_slice(request).ok()? {
         Call::Report => json(&local.standing()),
@@ -56,7 +57,8 @@ pub(crate) fn reply(local: &Rebalancer, request: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// Watches this node, and coordinates the rebalances that it is the first to need. Never returns.
+/// Samples this node's load, and coordinates an automatic rebalance when one is needed and falls to this node. Never
+/// returns.
 pub(crate) async fn run(coordinator: Coordinator) {
     let Coordinator { context, local, .. } = &coordinator;
     if context.mesh.is_none() {
@@ -82,7 +84,8 @@ pub(crate) async fn run(coordinator: Coordinator) {
 
 fn sample(context: &Context) -> Sample {
     let (now, links) = (clock::now(), context.workers.links());
-    // Without an application, all nodes share their workers, so another node would not help.
+    // Only workers that this node supervises count. All nodes share any other workers, so moving clients to another
+    // node would not relieve them.
     let has_application = context.settings().config.has_application();
     let own = links.iter().filter(|link| has_application && link.hello().is_own);
     let wait = own.map(|link| (link.wait().duration(now), link.wait().is_blocked(now))).max().unwrap_or_default();
@@ -96,7 +99,8 @@ async fn consider(coordinator: &Coordinator) {
     let Coordinator { context, local, .. } = coordinator;
     let (own, first) = (local.standing(), members(context).iter().map(|(node, _)| *node).min());
     let compares = own.evens && first == Some(context.node) && local.watch(|watch| watch.is_comparison_due());
-    // The clients that this node has shed may overload another one.
+    // Keep checking after this node has disconnected clients, because they may overload the node that they reconnect
+    // to.
     let relieves = own.overload.is_some() || own.recent_relief_s().is_some();
     if !relieves && !compares {
         return;
@@ -110,13 +114,14 @@ async fn consider(coordinator: &Coordinator) {
         Decision::Move(_) | Decision::Later => false,
         Decision::Stay => true,
     };
-    // If the members have changed meanwhile, the next comparison is not due yet.
+    // Check again that the comparison of connection counts is due. If the membership has changed meanwhile, another
+    // comparison must follow later.
     if is_decided && !relieves && local.watch(|watch| watch.is_comparison_due()) {
         local.watch(Watch::note_compared);
     }
 }
 
-/// The reports of all nodes, sorted by ordinal, if all are alive and reply.
+/// Collects the load reports of all nodes, sorted by ordinal. `None` unless every node is alive and replies.
 async fn gather(context: &Context, own: Standing) -> Option<(Vec<(NodeId, MemberLoad)>, Vec<Standing>)> {
     let view = context.mesh.as_ref()?.view();
     let peers: Vec<_> = running_peers(&view, context.node).collect();
@@ -167,7 +172,8 @@ async fn carry_out(coordinator: &Coordinator, members: Vec<(NodeId, MemberLoad)>
     true
 }
 
-/// The length of the first round. Without an overload there is no hurry, so it takes at least as long as a drain.
+/// The duration of the first round of disconnects. Merely uneven connection counts are not urgent, so such a round
+/// lasts at least `drain.window`.
 fn duration(context: &Context, motive: Motive, clients: u64) -> Duration {
     let paced = Duration::from_millis(clients.saturating_mul(1_000) / RATE).clamp(ROUND.0, ROUND.1);
     if motive == Motive::Uneven { paced.max(context.settings().config.drain.window) } else { paced }

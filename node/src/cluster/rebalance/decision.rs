@@ -1,12 +1,12 @@
-//! Decides whether a rebalance begins without a command, from what each node reports. It performs no I/O.
+//! Decides from the nodes' load reports whether an automatic rebalance begins. It performs no I/O.
 //!
 //! Invariants:
 //! - Nothing moves unless every node is ready, no rollout is under way, and some node has no backlog.
-//! - For an overload, only overloaded nodes shed. The first of them coordinates.
-//! - An overload that has begun after clients were moved for another one may have come with those clients. Its node
-//!   sheds only its excess over the mean, so that one user cannot drive the others from node to node.
-//! - A node to which a move has sent too many clients passes on at most those that it has gained, and only for a time
-//!   that such further moves do not extend.
+//! - In an overload, only the overloaded nodes disconnect clients. The one with the lowest ordinal coordinates.
+//! - An overload that begins soon after a rebalance may be caused by the moved clients. That node then disconnects only
+//!   its excess over the mean, so that one heavy user cannot drive the other clients from node to node.
+//! - A node that a rebalance has given too many clients disconnects at most as many as it has gained. It does so only
+//!   within `OVERSHOOT_S` of that rebalance, and such corrections do not extend the period.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,73 +15,81 @@ use crate::state::motive::Motive;
 
 /// After a node has left or restarted, a rollout counts as under way for this long.
 pub(super) const STABLE_S: u64 = 60;
-/// The time that a balancer gets to notice a ready node.
+/// The seconds that a load balancer is given to notice that a node has become ready.
 const NOTICED_S: u64 = 2;
-/// For this long after a move, a new overload may be its result.
+/// An overload that begins within this many seconds after clients were moved off another node may be caused by those
+/// clients.
 const FOLLOWS_S: u64 = 600;
-/// For this long after a move, a node that it has overloaded passes clients on.
+/// For this many seconds after a rebalance, a node that it has overloaded may disconnect the clients that it gained.
 pub(super) const OVERSHOOT_S: u64 = 120;
-/// A node is uneven if it is this far from the mean, in percent, and further than chance explains.
+/// Connections count as uneven if a node's count differs from the mean by more than this percentage, and by more than
+/// random balancing explains.
 const UNEVEN_PERCENT: u64 = 15;
 
-/// What a node reports about itself. Times are in seconds.
+/// A node's load report, from which automatic rebalances are decided. Times are in seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Standing {
     pub(super) connections: u64,
-    /// Its connections without the handshakes that still wait, which may end up on another node.
+    /// The node's open connections. Handshakes that still wait are left out, because they may end up on another node.
     pub(super) sessions: u64,
-    /// By how many its sessions exceed their lowest number in the last `OVERSHOOT_S`.
+    /// How many sessions the node has gained over its lowest count in the last `OVERSHOOT_S` seconds.
     pub(super) gained: u64,
-    /// How long it has been ready, and without a deploy.
+    /// How long the node has been ready with no deploy running.
     pub(super) ready_s: u64,
-    /// The time since it has seen a node leave or restart.
+    /// The time since this node last saw a member leave or restart.
     pub(super) departure_s: Option<u64>,
-    /// The most members that it has seen before recent departures. Nodes that join up to that size are replacements.
+    /// The largest size of the cluster before members recently left. Nodes that join up to that size are replacements,
+    /// and not growth.
     pub(super) former_size: usize,
-    /// Whether its `cluster.balance` is `even`.
+    /// Whether the node's `cluster.balance` is `even`.
     pub(super) evens: bool,
-    /// Whether its processes have no backlog.
+    /// Whether the node's workers have so little queueing delay that they can take more clients.
     pub(super) is_calm: bool,
-    /// Its overload, if its `cluster.balance` moves clients for that.
+    /// The kind of the node's overload. `None` if it has none, or its `cluster.balance` moves no clients for that kind.
     pub(super) overload: Option<Motive>,
-    /// How long its processes have been behind, and whether their wait grows.
+    /// How long the queueing delay of the node's workers has been at least a second, and whether that delay keeps
+    /// growing.
     pub(super) behind_s: u64,
     pub(super) is_growing: bool,
-    /// Whether their wait rises, which shows sooner and at a shorter wait.
+    /// Whether the workers' queueing delay has increased over the last few seconds. This is true sooner than
+    /// `is_growing`, and at shorter delays.
     pub(super) is_rising: bool,
-    /// The time since it has shed for an overload, unless the members have changed since.
+    /// The time since the node last began to disconnect clients because it was overloaded. `None` if the membership has
+    /// changed since.
     pub(super) relieved_s: Option<u64>,
-    /// Whether it has recently given up a rebalance.
+    /// Whether the node has recently given up a rebalance, which pauses automatic rebalances on all nodes.
     pub(super) is_paused: bool,
 }
 
 impl Standing {
-    /// The time since it has shed for an overload, while those clients may still overload another node.
+    /// The time since the node began to disconnect clients because it was overloaded. `None` after `OVERSHOOT_S`, when
+    /// those clients no longer count as the cause of another node's overload.
     pub(super) fn recent_relief_s(&self) -> Option<u64> {
         self.relieved_s.filter(|ago| *ago < OVERSHOOT_S)
     }
 }
 
-/// A rebalance that is to begin.
+/// An automatic rebalance that should begin: its reason, its plan and its coordinator.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) motive: Motive,
     pub(super) plan: Plan,
-    /// The index of the node that coordinates.
+    /// The index of the coordinating node in the list of load reports.
     pub(super) leader: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Move(Move),
-    /// The cluster is not in a state to decide, or to move clients.
+    /// Decide later, because some node is not ready or not stable, or the load allows no rebalance now.
     Later,
-    /// No move is needed, or none would help.
+    /// No rebalance is needed, or none would help.
     Stay,
 }
 
-/// Decides about the overloaded nodes. `even` is the plan that would even out the connections.
+/// Decides whether overloaded nodes should disconnect clients, and how many. `even` is the plan that would even out the
+/// connections.
 pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
     let is_stable = |it: &Standing| it.ready_s > 0 && !it.is_paused && it.departure_s.is_none_or(|s| s >= STABLE_S);
     if !nodes.iter().all(is_stable) || !nodes.iter().any(|it| it.is_calm && it.ready_s > NOTICED_S) {
@@ -94,21 +102,25 @@ pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
     let plan = |motive, limit: &dyn Fn(&Standing) -> Option<u64>| {
         let limits: Vec<u64> = nodes.iter().map(|it| limit(it).unwrap_or(0)).collect();
         let leader = limits.iter().position(|limit| *limit > 0)?;
-        // An overloaded node sheds its whole limit, also below the mean.
+        // With the target 0, an overloaded node disconnects its whole limit, even if it then falls below the mean.
         Some(Decision::Move(Move { motive, plan: Plan { mean: even.mean, target: 0, limits }, leader }))
     };
-    // Without `even`, a node reports a wait only after it has seen the cluster grow. That may have been the start of a
-    // rollout, or the return of a node whose departure only others have seen.
+    // Unless `cluster.balance` is `even`, a node reports `Motive::Wait` only after it has seen the cluster grow.
+    // Confirm that growth with all nodes, because it may have been the start of a rollout, or the return of a node
+    // whose departure only others have seen.
     let is_larger = nodes.iter().all(|it| it.former_size < nodes.len());
     let is_overloaded = |it: &Standing| it.overload.is_some_and(|why| why != Motive::Wait || it.evens || is_larger);
-    // If all left, as on a stock server, they would overload the calm nodes while this one takes no handshakes.
+    // A node with a growing backlog disconnects two thirds of its clients. If all left, as on a plain Socket.IO server,
+    // they would overload the other nodes while this one takes no handshakes.
     let most =
         |it: &Standing| (it.overload == Some(Motive::Backlog) && !follows(it)).then(|| it.sessions - it.sessions / 3);
-    // A third more than the excess, because some return, and the backlog has to shrink meanwhile.
+    // Disconnect a third more than the excess over the mean, because some clients reconnect to the same node, and its
+    // backlog has to shrink meanwhile.
     let excess = |it: &Standing| {
         (is_overloaded(it) && it.sessions > even.target).then(|| ((it.sessions - even.mean) * 4 / 3).min(it.sessions))
     };
-    // The connections are even, but their load is not.
+    // If a node's delay grows although it has no excess of connections, its clients cause more load than others. It
+    // then disconnects a third of them, once.
     let third = |it: &Standing| {
         (is_overloaded(it) && it.is_growing && !follows(it) && it.relieved_s.is_none_or(|ago| ago >= it.behind_s))
             .then_some(it.sessions / 3)
@@ -120,7 +132,8 @@ pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
         .unwrap_or(Decision::Stay)
 }
 
-/// Corrects a move whose clients the balancer has spread unevenly. The first node that has shed for it coordinates.
+/// Plans a correction if the load balancer has sent too many clients of a recent rebalance to one node. The first node
+/// that disconnected clients in that rebalance coordinates.
 fn overshoot(nodes: &[Standing], even: &Plan) -> Option<Move> {
     let leader = nodes.iter().position(|it| it.recent_relief_s().is_some())?;
     let moved_s = nodes.iter().filter_map(Standing::recent_relief_s).max()?;
@@ -132,12 +145,13 @@ fn overshoot(nodes: &[Standing], even: &Plan) -> Option<Move> {
     plan.limits.iter().any(|limit| *limit > 0).then_some(Move { motive: Motive::Overshoot, plan, leader })
 }
 
-/// Decides about the connections after a node has joined. The first node coordinates.
+/// Decides whether to even out the connections after a node has joined. The first of `nodes` coordinates.
 pub(super) fn for_new_nodes(nodes: &[Standing], even: &Plan) -> Decision {
     if !nodes.iter().all(|it| it.ready_s >= STABLE_S && it.behind_s == 0 && !it.is_paused) {
         return Decision::Later;
     }
-    // A random balancer leaves a node about the square root of the mean away from it.
+    // With random balancing, a node's count has a standard deviation of about the square root of the mean. Tolerate
+    // three times that.
     let tolerance = (even.mean * UNEVEN_PERCENT / 100).max((9 * even.mean).isqrt());
     let is_uneven = nodes.iter().any(|it| it.connections.abs_diff(even.mean) > tolerance);
     if is_uneven && nodes.iter().all(|it| it.evens) && even.limits.iter().any(|limit| *limit > 0) {

@@ -1,7 +1,8 @@
 //! Runs the further rounds of a rebalance, on the node that received the request.
 //!
 //! Invariants: every round has the pace of the first. The rounds end when they are stopped, when this node shuts down,
-//! or when the membership changes. An overload gets one round at a time, because its wait decides about the next.
+//! or when the membership changes. A rebalance for an overload has only one round, because the queueing delay
+//! afterwards decides whether another rebalance is needed.
 
 use std::time::Duration;
 
@@ -24,14 +25,14 @@ pub(super) const STOPPED: &str = "it was stopped";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest wait for disconnected clients after a round.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(30);
-/// The further wait before a round counts as futile.
+/// The extra time that disconnected clients get to reach other nodes, before a round counts as having had no effect.
 const EFFECT_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct FollowUp {
     coordinator: Coordinator,
     /// The members at the start, each with its generation.
     members: Vec<(NodeId, u64)>,
-    /// The connections of each node at the start.
+    /// The connection count of each node when the rebalance began.
     counts: Vec<u64>,
     first: Plan,
     rounds: Rounds,
@@ -90,7 +91,8 @@ impl FollowUp {
         }
     }
 
-    /// Judges the first round. Clients that are slow to reconnect get some more time.
+    /// Checks that the first round has moved clients to other nodes. Waits up to `EFFECT_TIME` for clients that are
+    /// slow to reconnect.
     async fn wait_for_effect(&self, disconnected: u64, mut counts: Vec<u64>) -> Result<(), &'static str> {
         let deadline = Instant::now() + EFFECT_TIME;
         loop {

@@ -1,4 +1,4 @@
-//! Follows the wait of this instance's processes, and finds whether it is an overload. It performs no I/O.
+//! Tracks the queueing delay of this instance's workers, and decides whether it shows an overload. It performs no I/O.
 //!
 //! Invariant: only processes that handle packets throughout count as overloaded, so one long computation does not.
 
@@ -6,29 +6,32 @@ use std::{collections::VecDeque, time::Duration};
 
 use crate::{state::motive::Motive, worker::link::wait::BEHIND};
 
-/// A wait is lasting after this many samples, of which there is one per second.
+/// The number of consecutive samples, one per second, for which the queueing delay must be high to count as an
+/// overload.
 const LASTING: usize = 5;
-/// A trend is taken from this many.
+/// The number of samples from which the trend of the queueing delay is computed.
 const TREND: usize = 10;
-/// The least change over those that is no noise.
+/// The least growth of the queueing delay over `TREND` samples that does not count as noise.
 const CHANGE_MIN: Duration = Duration::from_millis(250);
-/// Below this wait, an instance can take more clients.
+/// Below this queueing delay, an instance can take more clients.
 const CALM: Duration = Duration::from_millis(250);
 
-/// The recent waits of one instance.
+/// Recent samples of the queueing delay of one instance's workers, from which an overload is detected.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
-    /// The waits since the processes were last calm or blocked, oldest first.
+    /// The last samples of the queueing delay, oldest first. A sample below `CALM` or a blocked worker clears them.
     waits: VecDeque<Duration>,
     latest: Duration,
-    /// The samples since the processes fell behind.
+    /// For how many consecutive samples, one per second, the queueing delay has been at least `BEHIND`.
     behind_s: u64,
-    /// The time since clients have moved, until the processes have handled the packets from before that.
+    /// The time since this node began to disconnect clients. `None` once the workers have handled the packets that were
+    /// queued before then.
     since_move: Option<Duration>,
 }
 
 impl Gauge {
-    /// Takes the longest wait of the processes, and whether the process with that wait is blocked.
+    /// Records one sample: the longest queueing delay among the workers, and whether the worker with that delay is
+    /// blocked.
     pub(super) fn sample(&mut self, wait: Duration, is_blocked: bool) {
         self.latest = wait;
         self.behind_s = if wait >= BEHIND { self.behind_s + 1 } else { 0 };
@@ -50,18 +53,20 @@ impl Gauge {
         self.behind_s
     }
 
-    /// How many of the latest waits were at least `BEHIND`.
+    /// For how many of the latest samples in a row the queueing delay was at least `BEHIND`.
     fn lasting(&self) -> usize {
         self.waits.iter().rev().take_while(|wait| **wait >= BEHIND).count()
     }
 
-    /// Whether the wait has lasted and has risen, however short it still is.
+    /// Whether the queueing delay has stayed at or above `CALM` for `LASTING` samples, and is now higher than in the
+    /// first of them.
     pub(super) fn is_rising(&self) -> bool {
         self.waits.iter().nth_back(LASTING - 1).is_some_and(|earlier| self.latest > *earlier)
     }
 
     pub(super) fn is_growing(&self) -> bool {
-        // The halves are compared by their least waits, which a single slow handler does not raise.
+        // Compare the older and the newer half of the samples by their minimum, which a single slow handler does not
+        // raise.
         let least = |skip| self.waits.iter().skip(skip).take(TREND / 2).min().copied().unwrap_or_default();
         self.lasting() == TREND && least(TREND / 2) >= least(0) + CHANGE_MIN / 2 && self.latest > least(TREND / 2)
     }
@@ -74,7 +79,8 @@ impl Gauge {
         }
     }
 
-    /// Forgets the trend, because clients have moved. The wait of the packets that are already queued still grows.
+    /// Discards the samples, because this node begins to disconnect clients. New samples are ignored until the packets
+    /// that are already queued have been handled, because their delay still grows.
     pub(super) fn restart(&mut self) {
         self.since_move = Some(Duration::ZERO);
         self.waits.clear();
@@ -85,7 +91,8 @@ impl Gauge {
 mod tests {
     use super::*;
 
-    /// The findings after each sample. A sample is a wait in milliseconds, and whether the process is blocked.
+    /// The overload that is detected after each sample. A sample is a queueing delay in milliseconds, and whether the
+    /// worker is blocked.
     fn findings(samples: impl Iterator<Item = (u64, bool)>) -> Vec<Option<Motive>> {
         let mut gauge = Gauge::default();
         let find = |(ms, is_blocked)| {

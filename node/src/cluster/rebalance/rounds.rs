@@ -77,7 +77,8 @@ impl Rounds {
     }
 }
 
-/// Judges a round that no other follows, by the clients that have reached the nodes which shed none.
+/// Checks that a single round of disconnects had an effect. It fails if no client was disconnected, or too few
+/// reconnected to the nodes that disconnected none.
 pub(super) fn judge(round: &Plan, disconnected: u64, before: &[u64], after: &[u64]) -> Result<(), &'static str> {
     let others = round.limits.iter().zip(before.iter().zip(after)).filter(|(limit, _)| **limit == 0);
     let gained: u64 = others.map(|(_, (before, after))| after.saturating_sub(*before)).sum();

@@ -38,7 +38,8 @@ pub(super) const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a rebalance may run beyond its requested duration.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_secs(60);
 
-/// One node's part of a round. The fields are those of [`Balance::Begin`], and the motive of an automatic rebalance.
+/// The command for one node in one round of a rebalance. It has the fields of [`Balance::Begin`], and the reason if the
+/// rebalance is automatic.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct RebalanceCommand {
     pub(super) target: u64,

@@ -1,5 +1,5 @@
-//! What a node remembers for automatic rebalances: its wait, its readiness, the members and the last moves.
-//! It performs no I/O, and counts time in samples, of which there is one per second.
+//! What a node remembers for automatic rebalances: its workers' queueing delay, its readiness, the membership and the
+//! last rebalances. It performs no I/O, and counts time in samples, of which there is one per second.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -11,25 +11,29 @@ use super::{
 };
 use crate::{config::Balancing, state::motive::Motive};
 
-/// The pause after a rebalance has given up. It doubles each time, until the members change.
+/// How long automatic rebalances pause after one has given up. The pause doubles each time, until the membership
+/// changes.
 const FIRST_PAUSE_S: u64 = 120;
 const DOUBLINGS_MAX: u32 = 5;
-/// Fewer clients may all return to their nodes by chance.
+/// Rebalancing gives up once this many clients have been disconnected without effect. Fewer could all reconnect to
+/// their old nodes by chance.
 const FUTILE_MAX: u64 = 10;
-/// For this long after the cluster has grown, a lasting wait moves clients also with `Balancing::Backlog`.
+/// For this many seconds after the cluster has grown, a sustained queueing delay triggers a rebalance even with
+/// `Balancing::Backlog`.
 const GROWTH_S: u64 = 120;
-/// The cluster only forms, and does not grow, unless this node had clients so long before another one joined.
+/// A joining node counts as growth of the cluster only if this node had clients this many seconds earlier. Otherwise
+/// the cluster is still forming.
 const SERVED_S: usize = 3;
 /// A node that joins within this time after another has left replaces that one.
 const REPLACEMENT_S: u64 = 300;
 
-/// The state of a node at one moment.
+/// One measurement of this node's load and of the cluster's membership. One is taken per second.
 pub(super) struct Sample {
-    /// The members, each with its generation.
+    /// The nodes of the cluster, each with the generation that identifies the current run of its process.
     pub(super) members: Vec<(NodeId, u64)>,
     pub(super) is_ready: bool,
     pub(super) sessions: u64,
-    /// The longest wait of the instance's own processes, and whether that process is blocked.
+    /// The longest queueing delay among this instance's workers, and whether the worker with that delay is blocked.
     pub(super) wait: (Duration, bool),
 }
 
@@ -38,26 +42,26 @@ pub(super) struct Watch {
     now: u64,
     gauge: Gauge,
     ready_s: u64,
-    /// The sessions at each of the last `OVERSHOOT_S` samples.
+    /// This node's session count at each of the last `OVERSHOOT_S` samples, oldest first.
     sessions: VecDeque<u64>,
     members: Vec<(NodeId, u64)>,
     changed_at: u64,
     departed_at: Option<u64>,
-    /// When the members last became more than they had been, while this node had clients.
+    /// When the cluster last grew beyond its earlier size while this node had clients.
     grown_at: Option<u64>,
-    /// See [`Standing::former_size`].
+    /// The largest size of the cluster before members recently left. See [`Standing::former_size`].
     former_size: usize,
-    /// Whether a node has joined, and the connections have not been compared since.
+    /// Whether a node has joined since the nodes' connection counts were last compared.
     has_new_nodes: bool,
     relieved_at: Option<u64>,
-    /// The clients of the rounds without an effect since the last that had one.
+    /// How many clients the rebalances without an effect have tried to move, since the last one that had an effect.
     futile: u64,
     give_ups: u32,
     paused_until: u64,
 }
 
 impl Watch {
-    /// Returns whether the members have changed.
+    /// Records one second's sample. Returns whether the cluster's membership has changed.
     pub(super) fn sample(&mut self, sample: Sample) -> bool {
         let Sample { members, is_ready, sessions, wait: (wait, is_blocked) } = sample;
         self.now += 1;
@@ -87,7 +91,7 @@ impl Watch {
         true
     }
 
-    /// The report without its connections.
+    /// Builds this node's load report. The caller fills in `connections`.
     pub(super) fn standing(&self, balancing: Balancing, ping_timeout: Duration) -> Standing {
         let has_grown = self.grown_at.is_some_and(|at| self.now < at + GROWTH_S);
         let is_wanted = |motive: &Motive| match balancing {
@@ -114,7 +118,8 @@ impl Watch {
         }
     }
 
-    /// Whether the members have been stable for long enough after one has joined.
+    /// Whether the nodes' connection counts should now be compared: a node has joined, and the membership has then been
+    /// stable for `STABLE_S`.
     pub(super) fn is_comparison_due(&self) -> bool {
         self.has_new_nodes && self.now >= self.changed_at + STABLE_S
     }
@@ -123,7 +128,7 @@ impl Watch {
         self.has_new_nodes = false;
     }
 
-    /// Records that this node begins to shed for an overload.
+    /// Records that this node begins to disconnect clients because it is overloaded.
     pub(super) fn note_relief(&mut self, motive: Motive) {
         if motive != Motive::Overshoot {
             self.relieved_at = Some(self.now);
@@ -131,13 +136,14 @@ impl Watch {
         self.gauge.restart();
     }
 
-    /// Records the result of a move of so many clients. Returns whether it is time to give up.
+    /// Records whether a rebalance that tried to move `clients` clients had an effect. Returns whether it is time to
+    /// give up.
     pub(super) fn note_result(&mut self, clients: u64, had_effect: bool) -> bool {
         self.futile = if had_effect { 0 } else { self.futile + clients };
         self.futile >= FUTILE_MAX
     }
 
-    /// Pauses the automatic moves of all nodes.
+    /// Records that a rebalance has given up. This node's load report then pauses automatic rebalances on all nodes.
     pub(super) fn note_give_up(&mut self) {
         self.paused_until = self.now + (FIRST_PAUSE_S << self.give_ups.min(DOUBLINGS_MAX));
         self.give_ups = self.give_ups.saturating_add(1);
@@ -148,7 +154,8 @@ impl Watch {
 mod tests {
     use super::*;
 
-    /// Passes `seconds` with these generations of the nodes 0, 1 and so on, with a wait of 2 s and a new session each second.
+    /// Feeds `seconds` samples to `watch`, each with a queueing delay of 2 s and one more session. `generations` has
+    /// the generation of node 0, node 1 and so on.
     fn pass(watch: &mut Watch, seconds: u64, generations: &[u64]) -> Standing {
         for _ in 0..seconds {
             let members = (0..).map(NodeId).zip(generations.iter().copied()).collect();
@@ -208,7 +215,8 @@ mod tests {
         }
     }
 
-    /// Passes each number of seconds with its generations. Returns whether a lasting wait then counts by default.
+    /// Calls `pass` for each step. Returns whether the sustained queueing delay then counts as an overload with the
+    /// default `cluster.balance`.
     fn counts_wait(watch: &mut Watch, steps: &[(u64, &[u64])]) -> bool {
         for (seconds, generations) in steps {
             pass(watch, *seconds, generations);

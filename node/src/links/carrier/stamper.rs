@@ -1,5 +1,5 @@
-//! Writes the stamps on one worker's carried links. A stamp lists the positions of other senders that this node has
-//! seen, and the receiving node waits for those (see `worker::causes`).
+//! Writes the *stamps* on the links that this node forwards for one worker. A stamp lists the operations of other
+//! workers and emitters that this node has seen, and the receiving node waits for those (see `worker::causes`).
 //!
 //! Invariants:
 //! - One stamp covers all frames of one read from the worker's link, because the worker wrote them before that read.
@@ -13,13 +13,15 @@ use crate::worker::{
 
 pub(super) struct Stamper {
     source: u64,
-    /// The version of the table of senders that the last stamp for all links has covered.
+    /// The version of `Causes` when the causal dependencies were last sent to all peers. Only later changes are sent
+    /// next.
     version: Version,
-    /// Whether the frames of the current read have been stamped.
+    /// Whether all peers have been given the causal dependencies for the current read from the worker's link.
     is_stamped: bool,
-    /// The position from a `POSITION` frame. The frame that it numbers may arrive with a later read.
+    /// The position that a `POSITION` frame has announced for the worker's next operation, which may arrive with a
+    /// later read.
     next: Option<u64>,
-    /// The position of the current read's last operation for all links.
+    /// The position of the last operation for all peers in the current read from the worker's link.
     last: Option<u64>,
 }
 
@@ -28,7 +30,8 @@ impl Stamper {
         Stamper { source, version: Version::default(), is_stamped: false, next: None, last: None }
     }
 
-    /// Appends the stamp for all links, unless the current read has one already or no position has changed.
+    /// Appends a frame with the worker's new causal dependencies to `out`, which goes to all peers. Does nothing if
+    /// there are none, or the current read from the worker already has such a frame.
     pub(super) fn stamp_all(&mut self, causes: &Causes, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.is_stamped, true) {
             let stamp;
@@ -37,7 +40,8 @@ impl Stamper {
         }
     }
 
-    /// Encodes a stamp for a single link. The next stamp for all links repeats its positions.
+    /// Encodes the worker's new causal dependencies for a single peer. The next `stamp_all` repeats them, because the
+    /// other peers lack them.
     pub(super) fn stamp_one(&self, causes: &Causes) -> Vec<u8> {
         let mut frame = Vec::new();
         if !self.is_stamped {
@@ -46,7 +50,8 @@ impl Stamper {
         frame
     }
 
-    /// Tracks the worker's position. Call it with each command that goes to all links.
+    /// Tracks the position (sequence number) of the worker's last operation. Call it with each command that goes to all
+    /// peers.
     pub(super) fn note(&mut self, command: &Command) {
         if let Command::Position(position) = command {
             self.next = Some(*position);
@@ -55,7 +60,8 @@ impl Stamper {
         }
     }
 
-    /// Ends a read, and lets other senders' stamps name its operations. Must precede their dispatch on this node.
+    /// Ends a read from the worker's link, and makes its operations causal dependencies of what other workers and
+    /// emitters send next. Call it before this node dispatches those operations.
     pub(super) fn end_read(&mut self, causes: &Causes) {
         self.is_stamped = false;
         if let Some(position) = self.last.take() {

@@ -155,7 +155,8 @@ impl Applier<'_> {
     /// Applies batches until the feed is silent, or until one follows a gap. Returns that one.
     async fn apply_from(&mut self, mut batch: Batch, link: &Arc<Link>) -> Option<Batch> {
         let mut dispatcher = Dispatcher::for_emitters(self.context, link.clone());
-        // The batches that were queued together count as one read.
+        // `queued` counts down the batches that were in the queue together. The link counts as caught up only after all
+        // of them, like a worker's link after one read.
         let mut queued = 0;
         while batch.header.place.after <= self.position {
             if queued == 0 {

@@ -86,7 +86,8 @@ struct Hub {
     context: Arc<Context>,
     /// The place of the next batch in this node's feed.
     next: Place,
-    /// The version of the table of senders that the last stamp of that feed has covered.
+    /// The version of `Causes` when this node's emitter feed last listed its causal dependencies. The next batch lists
+    /// only later changes.
     stamped: Version,
     /// When this node began to admit clients.
     admitting_us: Option<u64>,
@@ -119,7 +120,8 @@ impl Hub {
             return;
         }
         let place = earlier.unwrap_or(self.next);
-        // A resent batch gets no stamp. That could name the batch's own effects, and make it wait for them.
+        // A resent batch lists no causal dependencies, because they could include the batch's own effects, and make it
+        // wait for them.
         let is_new = earlier.is_none() && !operations.is_empty();
         let origin = is_new.then(|| self.stamp());
         if is_new {

@@ -26,7 +26,7 @@ use crate::{
 pub(super) struct Job {
     /// Each with its position and the size of its frame.
     pub(super) messages: Vec<(u64, Broadcast, usize)>,
-    /// The other broadcasts that `replay.retain` names.
+    /// The batch's broadcasts whose event is in `replay.retain`, apart from those in `messages`.
     pub(super) retained: Vec<Broadcast>,
     /// Receives a value when the messages may be submitted, or closes if they must not be.
     pub(super) start: oneshot::Receiver<()>,
@@ -41,7 +41,8 @@ pub(super) fn stored<'a>(context: &Context, command: &'a Command) -> Option<&'a 
     (has_history || replayed::is_stored(context, broadcast)).then_some(broadcast)
 }
 
-/// The broadcast of a command, if it changes the values of its rooms although it is not [`stored`].
+/// The broadcast of a command, if its event is in `replay.retain` and [`stored`] does not return it. It still replaces
+/// or deletes the retained event of its rooms.
 pub(super) fn retained<'a>(context: &Context, command: &'a Command) -> Option<&'a Broadcast> {
     let Command::Broadcast(broadcast) = command else { return None };
     retained::index_of(&context.settings().config.replay, broadcast.packet.frames())?;

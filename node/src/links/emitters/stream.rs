@@ -31,7 +31,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A stream is given up after this many refusals of one chunk.
 const REFUSALS_MAX: usize = 100;
 
-/// The receiving node does not know the stream, or keeps refusing its chunks.
+/// The error that ends a stream: the receiving node does not know the stream, or keeps refusing its chunks.
 pub(super) struct Broken;
 
 /// The reply to one chunk.

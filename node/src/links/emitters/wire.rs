@@ -26,7 +26,7 @@ const LENGTHS_BYTES: usize = 8;
 pub(super) enum Request {
     /// Precedes the next bytes of a stream. The reply is a [`ChunkReply`].
     Chunk { stream: u64, number: u64 },
-    /// As `Chunk`, but it may overtake earlier chunks.
+    /// Like `Chunk`, but sent while earlier chunks are unconfirmed, so it may arrive before them.
     Ahead { stream: u64, number: u64 },
     /// The reply is the batch's [`Place`], or null.
     Find(BatchId),
@@ -45,20 +45,22 @@ pub(super) struct Header {
     pub(super) place: Place,
     /// The indexes of the broadcasts to history rooms, in rising order.
     pub(super) stored: Vec<usize>,
-    /// When a stream begins: the last batches of the sender's feed.
+    /// Summaries of the last batches from the sending node's emitters. Present only at the start of a stream.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) latest: Vec<Summary>,
-    /// Absent for a heartbeat and for a batch that is sent again.
+    /// The batch's node and causal dependencies. `None` for a heartbeat and for a batch that is sent again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<Origin>,
 }
 
-/// The node that has accepted a batch, and the operations of other senders that it had seen.
+/// The node that accepted a batch from an emitter, and the operations of other workers and emitters that causally
+/// precede the batch.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Origin {
     pub(super) node: u16,
     pub(super) stamp: Stamp,
-    /// The last removal of each sender. A node of 0.7.0 names none.
+    /// The last bulk join, leave or disconnect of each other worker and emitter feed. A node of release 0.7.0 lists
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) removals: Stamp,
 }

@@ -52,7 +52,8 @@ const POLL_HOLD_MIN: Duration = Duration::from_secs(1);
 pub(in crate::server) enum ForwardError {
     /// The node is unreachable or has restarted.
     Gone,
-    /// Too many requests are already being forwarded to the node, or one of the two nodes has no room for a relay.
+    /// Too many requests are already being forwarded to the session's node, or one of the two nodes lacks the resources
+    /// to relay another WebSocket.
     Busy,
     TimedOut,
     /// The link failed, or the reply was malformed.
@@ -190,7 +191,8 @@ pub(crate) async fn upgrade(
     opened
 }
 
-/// Relays the bytes of a WebSocket until it closes. Its session has not moved for this `cause`.
+/// Relays a WebSocket's bytes to and from its session's node until it closes. `cause` is why the session did not move
+/// to this node.
 pub(crate) async fn relay_websocket(
     shard: Rc<Shard>,
     (sid, cause): (Sid, RelayCause),

@@ -45,7 +45,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, request: ClientRequest, sid: Sid, pi
         (What::Poll, Destination::Here | Destination::Unknown) => poll(&shard, sid, &pipe).await,
         (What::Post, Destination::Here | Destination::Unknown) => post(&shard, sid, &pipe).await,
         (What::Upgrade, Destination::Here) => upgrade(&shard, sid, window, is_bare, &pipe).await,
-        // A session that has moved has had its upgrade.
+        // A session moves only for a WebSocket upgrade, so a moved session cannot be upgraded again.
         (What::Upgrade, Destination::Moved(_) | Destination::Unknown) => {
             _ = send_reply(&pipe, Refusal::UNKNOWN_SID.into()).await;
         }
@@ -53,7 +53,8 @@ pub(crate) async fn serve(shard: Rc<Shard>, request: ClientRequest, sid: Sid, pi
     }
 }
 
-/// Passes a request to the node to which its session has moved.
+/// Forwards a poll or POST once more, because its session has moved from this node and is now the session `to` on
+/// another.
 async fn pass_on(shard: &Shard, what: What, to: Sid, pipe: &Pipe) {
     let _carrying = shard.context().shutdown.carried().request();
     match edge::open(shard.context(), what, to).await {

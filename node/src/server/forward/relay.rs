@@ -34,8 +34,8 @@ enum RelayError {
     Pipe(#[from] PipeError),
 }
 
-/// Joins the pipe of a poll or a POST to one that leads to its session. Each frame and each end passes unchanged, so
-/// the edge and the session's node confirm and cancel a request as if they were linked directly.
+/// Connects the pipe of a forwarded poll or POST (`edge`) to a pipe to the node that now has its session (`owner`).
+/// Data and stream ends pass unchanged, so both nodes confirm and cancel the request as if they were linked directly.
 pub(super) async fn splice(edge: &Pipe, owner: &Pipe) {
     let mut reply = pin!(copy(owner, edge));
     let mut request = pin!(copy(edge, owner));
@@ -53,14 +53,15 @@ pub(super) async fn splice(edge: &Pipe, owner: &Pipe) {
     }
 }
 
-/// Fails if `from` is reset or `to` stalls. A node that stops reading has replied already, which is no failure.
+/// Copies one pipe into another. Fails if `from` is reset or `to` stalls. If the node behind `to` stops reading, it has
+/// already replied, so that is no failure.
 async fn copy(from: &Pipe, to: &Pipe) -> Result<(), PipeError> {
     while let Some(chunk) = from.recv().await? {
         let bytes = chunk.len();
         if timeout(PATIENCE, to.send(chunk)).await.map_err(|_| PipeError::Lost)?.is_err() {
             return Ok(());
         }
-        // If this fails, the next read reports it.
+        // An error in acknowledging the bytes can be ignored, because the next `recv` reports it.
         let _ = from.took(bytes).await;
     }
     to.finish().await;

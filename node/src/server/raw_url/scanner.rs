@@ -14,20 +14,21 @@ const VERSION_PREFIX: &[u8] = b"HTTP/1.";
 pub(super) struct Scanner {
     state: State,
     line: Line,
-    /// Whether requests of HTTP/1.0 are reported.
+    /// Whether `find` reports the version digit and the end of the head of each HTTP/1.0 request.
     reports_old_heads: bool,
-    /// Set in the head of such a request: whether it has had `Upgrade: websocket`.
+    /// `Some` while the head of an HTTP/1.0 request is scanned: whether it has had the header `Upgrade: websocket` so
+    /// far.
     old_head: Option<bool>,
 }
 
-/// A byte that may need a change before hyper reads it.
+/// The kind of a byte at which the scanner stops, because the request may need rewriting before hyper reads it.
 #[derive(Clone, Copy)]
 pub(super) enum Finding {
-    /// A byte of a URL that hyper refuses.
+    /// A byte in a URL that hyper refuses unless it is percent-encoded.
     RefusedByte,
     /// The last digit of `HTTP/1.0`.
     OldVersion,
-    /// The last byte of that request's head.
+    /// The last byte of the head of an HTTP/1.0 request. `is_upgrade` is whether the head had `Upgrade: websocket`.
     EndOfOldHead { is_upgrade: bool },
 }
 
@@ -38,7 +39,7 @@ enum State {
     Method,
     Path,
     Query,
-    /// After this many bytes of `VERSION_PREFIX`.
+    /// In the HTTP version of the request line, after this many bytes that match `VERSION_PREFIX`.
     Version(usize),
     /// In a line of which only the start matters.
     Line(LineKind),
@@ -74,7 +75,8 @@ impl Scanner {
         Scanner { reports_old_heads, ..Scanner::default() }
     }
 
-    /// Consumes `input` up to and including the first byte with a finding, and returns its index.
+    /// Scans `input` up to and including the first byte that may need rewriting, and returns that byte's index and
+    /// kind.
     pub(super) fn find(&mut self, input: &[u8]) -> Option<(usize, Finding)> {
         let mut at = 0;
         while let Some(&byte) = input.get(at) {

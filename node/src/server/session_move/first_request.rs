@@ -1,7 +1,8 @@
 //! A session's handshake as another node needs it, and the rules for which sessions may move.
 //!
-//! A move runs the application's guards twice. That is harmless for middleware, which a stock server runs for every
-//! request of a session. It may not be for a guard that counts, or that spends a one-time ticket.
+//! A move runs the application's *guards* (its middleware and `allowRequest`) twice. That is harmless for middleware,
+//! which a stock server runs for every request of a session. It may harm a guard that counts requests, or that spends a
+//! one-time ticket.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -24,18 +25,20 @@ use crate::{
     worker::verdict::{Acceptance, Findings},
 };
 
-/// The handshake must fit into one frame of a pipe.
+/// The largest encoded handshake with which a session can move, because it must fit into one frame between nodes.
 const BYTES_MAX: usize = 16 << 10;
-/// Parts of the user agents of browsers, Node.js, Android, iOS and `loadtest`. Their clients open the WebSocket together
-/// with their first requests. Others wait for the replies to those, so holding them would only delay the client.
+/// Substrings of the user agents of browsers, Node.js, Android, iOS and `loadtest`. These clients open the WebSocket
+/// together with their first polling requests. Other clients first wait for the replies, so holding their requests
+/// until the WebSocket arrives would only delay them.
 const UPGRADE_AT_ONCE: [&str; 5] = ["mozilla/", "node", "okhttp", "cfnetwork", "loadtest"];
 /// The parameters that Engine.IO itself puts into a query.
 const ENGINE_PARAMETERS: [&str; 4] = ["EIO", "transport", "t", "b64"];
-/// Parts of the names of headers that may carry a one-time ticket.
+/// A header whose name contains one of these may carry a one-time credential, which a second check of the handshake
+/// would reject.
 const TICKET_HEADERS: [&str; 10] =
     ["auth", "token", "ticket", "nonce", "otp", "key", "secret", "signature", "csrf", "xsrf"];
 
-/// A polling handshake as the first node has received it.
+/// A polling handshake as the session's original node received it. Another node repeats it to take over the session.
 #[derive(Serialize, Deserialize)]
 pub(in crate::server) struct FirstRequest {
     peer: IpAddr,
@@ -43,11 +46,12 @@ pub(in crate::server) struct FirstRequest {
     /// The remote and the local end of the connection.
     ends: Option<(SocketAddr, SocketAddr)>,
     target: String,
-    /// The values have one character for each byte.
+    /// The request's headers. Each byte of a value is stored as one character, so that values which are not UTF-8
+    /// survive JSON.
     headers: Vec<(String, String)>,
-    /// The settings that the client has received in the open packet, and relies on.
+    /// The settings that the client has received in Engine.IO's open packet, and relies on.
     announced: Announced,
-    /// What the application's guards have done with the request on the first node.
+    /// What the application's middleware did with the request on the session's original node.
     findings: Findings,
 }
 
@@ -71,7 +75,8 @@ impl Announced {
 }
 
 impl FirstRequest {
-    /// Copies a handshake whose headers are still the caller's. Returns `None` if its session cannot move at all.
+    /// Copies a handshake, so that another node can repeat it. Call it before the forwarding headers are rewritten.
+    /// Returns `None` if the session cannot move at all.
     pub(in crate::server) fn capture<B>(node: &NodeState, remote: RemoteAddr, request: &Request<B>) -> Option<Self> {
         let settings = node.settings();
         let may_move = node.mesh.is_some()
@@ -95,7 +100,8 @@ impl FirstRequest {
         }
     }
 
-    /// Decides whether the session of an accepted handshake may move. Without workers there is no `acceptance`.
+    /// Decides whether the session of an accepted handshake may move to another node. `acceptance` is the worker's
+    /// reply, or `None` if the node runs without workers.
     pub(in crate::server) fn into_movable<B>(
         mut self,
         node: &NodeState,
@@ -109,7 +115,8 @@ impl FirstRequest {
         if is_cautious {
             check_repeatable(request, &self.findings)?;
         }
-        // If the guards have loaded a session, the other instance must load the same, which proves a shared store.
+        // The application may keep per-user state on this instance, unless its middleware has loaded a session. The
+        // other instance must then load the same session, which proves that they share a store.
         let may_rely_on_instance = is_cautious && acceptance.is_some() && !self.findings.session;
         if node.move_policy.is_paused(clock::now()) {
             return Err(RelayCause::Identity);
@@ -120,15 +127,18 @@ impl FirstRequest {
         }
         Ok(Movable {
             handshake: handshake.into(),
-            // Python's client polls only if it cannot upgrade, and allows one second for its CONNECT.
+            // Do not wait for a Python client's WebSocket. That client polls only if it cannot upgrade, and allows just
+            // one second for its CONNECT.
             upgrades_at_once: !session.is_python && upgrades_at_once(request),
             may_rely_on_instance,
-            // The client's timers have run since the first handshake, and those of the new session begin later.
+            // The move must happen early, because the client's timeouts have run since the first handshake, while those
+            // of the replacement session start later.
             time_limit: settings.session.ping_timeout.min(settings.config.socketio.connect_timeout) / 2,
         })
     }
 
-    /// The request and its connection, unless a session with these settings would differ from what the client expects.
+    /// Rebuilds the handshake request and its remote address on this node. `None` if it is malformed, or this node's
+    /// `session` settings differ from those that the client was sent.
     pub(super) fn rebuild(&self, session: &SessionConfig) -> Option<(RemoteAddr, Request<()>)> {
         let mut request = Request::get(&self.target);
         for (name, value) in &self.headers {
@@ -139,12 +149,13 @@ impl FirstRequest {
         (self.announced == Announced::of(session)).then_some(remote).zip(request.body(()).ok())
     }
 
-    /// Whether a repetition of this handshake runs guards of the application.
+    /// Whether repeating this handshake on another node runs the application's middleware or `allowRequest` again.
     pub(super) fn is_guarded(&self) -> bool {
         self.findings.guarded || self.findings.once
     }
 
-    /// Checks that the second node has accepted the same client as the first, and otherwise records what differs.
+    /// Checks that the application's middleware had the same result on this node as on the session's original node.
+    /// Otherwise records which request properties differ.
     pub(super) fn compare<B>(
         &self,
         node: &NodeState,
@@ -153,7 +164,8 @@ impl FirstRequest {
     ) -> Result<(), RelayCause> {
         let second = match findings(request, acceptance) {
             Ok(findings) => findings.ignoring(&node.settings().config.cluster.move_ignored_properties),
-            // The first node has set no cookie, so this one lacks the client's session.
+            // The original node set no new cookie. If this node sets one, its application does not know the client's
+            // session, so the identities differ.
             Err(RelayCause::Cookie) => return Err(RelayCause::Identity),
             Err(cause) => return Err(cause),
         };
@@ -165,8 +177,8 @@ impl FirstRequest {
     }
 }
 
-/// The guards' findings. Fails if the response sets a new cookie, because that may name state on this node, and the
-/// client gets only one response.
+/// What the application's middleware did with an accepted handshake. Fails if the response sets a new cookie, because
+/// the cookie may refer to state on this node, and the client gets only one node's response.
 fn findings<B>(request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<Findings, RelayCause> {
     let Some(Acceptance { headers, findings }) = acceptance else { return Ok(Findings::default()) };
     let findings = findings.clone().ok_or(RelayCause::Version)?;
@@ -174,7 +186,8 @@ fn findings<B>(request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<
     if headers.get_all(header::SET_COOKIE).iter().all(is_known) { Ok(findings) } else { Err(RelayCause::Cookie) }
 }
 
-/// Checks that the guards can run a second time without the operator's consent.
+/// Checks that the application can safely check this handshake a second time. Fails if `allowRequest` or a similar
+/// check has run, or if middleware has run and the request may carry a one-time credential.
 fn check_repeatable<B>(request: &Request<B>, findings: &Findings) -> Result<(), RelayCause> {
     let mut parameters = request.uri().query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     let is_own = |pair: &str| !ENGINE_PARAMETERS.contains(&pair.split_once('=').map_or(pair, |(name, _)| name));

@@ -35,7 +35,8 @@ use crate::{
 /// The shortest interval at which a session is notified of a body's progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
-/// Locates the session `sid` of the local shard `at`. Waits while the session may move to another node.
+/// Finds out whether the session `sid` is still on the local shard `at`, or has moved to another node. The reply may be
+/// delayed while a move is still possible.
 pub(crate) async fn find(shard: &Shard, at: u8, sid: Sid, arrival: Arrival) -> Destination {
     let (reply, found) = oneshot::channel();
     shard.send_to_shard(at, Message::Http(HttpMessage::Find { sid, arrival, reply }));

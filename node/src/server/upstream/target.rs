@@ -187,7 +187,8 @@ impl Target {
         unreachable: &[LinkId],
     ) -> Option<(SocketAddr, Arc<Link>)> {
         let (settings, mut links) = (node.settings(), node.workers.links());
-        // In a shutdown no successor follows, and balancers may still route to this node.
+        // While this node shuts down, stopping workers still get requests, because no new worker will replace them and
+        // load balancers may still route here.
         links.retain(|link| link.serves_pages() && (!link.is_stopping() || !node.shutdown.is_accepting()));
         let first = self.rotation.replace(self.rotation.get().wrapping_add(1)).checked_rem(links.len())?;
         links.rotate_left(first);

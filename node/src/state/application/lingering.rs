@@ -1,4 +1,5 @@
-//! The processes that finish their clients after a reload or SIGTERM: their deadlines, and what they still have.
+//! Tracks the processes that keep serving their clients (*linger*) after a reload or SIGTERM: their deadlines, and
+//! their remaining clients and routing keys.
 //!
 //! Invariant: a deadline is never extended.
 
@@ -40,10 +41,11 @@ impl LingeringReport {
     }
 }
 
-/// The time for which some workers linger together.
+/// The shared deadline of a group of workers that finish their clients after a reload or SIGTERM, and their remaining
+/// load.
 pub(crate) struct Period {
     deadline: Mutex<Instant>,
-    /// By worker id.
+    /// The remaining clients and routing keys of each worker, by worker id.
     loads: Mutex<BTreeMap<String, Load>>,
 }
 
@@ -52,7 +54,7 @@ impl Period {
         self.deadline.lock().saturating_duration_since(clock::now())
     }
 
-    /// Leaves at most `limit` from now.
+    /// Shortens the period, if necessary, so that it ends at most `limit` from now.
     pub(crate) fn shorten(&self, limit: Duration) {
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).min(clock::now() + limit);
@@ -70,7 +72,8 @@ pub(crate) struct Lingering {
 }
 
 impl Lingering {
-    /// The period is reported for as long as the caller keeps it.
+    /// Starts a period of at most `limit` in which old workers finish their clients. It appears in reports until the
+    /// caller drops it.
     pub(crate) fn begin(&self, limit: Duration) -> Arc<Period> {
         let period = Arc::new(Period { deadline: Mutex::new(clock::now() + limit), loads: Mutex::default() });
         let mut all = self.periods.lock();
@@ -79,12 +82,12 @@ impl Lingering {
         period
     }
 
-    /// Leaves every period at most `limit` from now.
+    /// Shortens the deadline of every worker that is finishing its clients to at most `limit` from now.
     pub(crate) fn shorten(&self, limit: Duration) {
         self.periods().iter().for_each(|period| period.shorten(limit));
     }
 
-    /// This node's lingering workers by id.
+    /// The remaining load and time of each worker of this node that is finishing its clients, by worker id.
     pub(crate) fn report(&self) -> BTreeMap<String, LingeringReport> {
         let mut workers = BTreeMap::new();
         for period in self.periods() {
@@ -95,7 +98,8 @@ impl Lingering {
         workers
     }
 
-    /// Cancelled by a SIGTERM that makes the whole instance linger. Its shutdown begins only afterwards.
+    /// Cancelled when SIGTERM makes the whole instance finish its clients first. The node's shutdown begins only after
+    /// that period.
     pub(crate) fn before_stop(&self) -> &CancellationToken {
         &self.before_stop
     }

@@ -24,9 +24,10 @@ pub(crate) struct ApplicationPorts {
     open: watch::Sender<Vec<ApplicationPort>>,
     /// Locked while the shards may still listen at an address that has left `open`.
     closing: Mutex<()>,
-    /// A port whose interfaces the application has yet to choose.
+    /// A port that the node holds without listening, until the application chooses the interfaces to listen on.
     reserved: parking_lot::Mutex<Option<(u16, Socket)>>,
-    /// The sockets on which processes have listened so far, and whose backlogs the node takes over.
+    /// Listening sockets that the application's processes have passed to the node, so that it can take over their
+    /// queued connections.
     offered: parking_lot::Mutex<Vec<Weak<Socket>>>,
 }
 
@@ -38,12 +39,13 @@ pub(crate) struct ApplicationPort {
 }
 
 impl ApplicationPorts {
-    /// Closes all addresses, without waiting until they are free.
+    /// Stops listening on all of the application's addresses, without waiting for the shards to close their listeners.
     pub(crate) fn clear(&self) {
         self.open.send_if_modified(|all| !std::mem::take(all).is_empty());
     }
 
-    /// Holds a port without listening there, until it is added or closed. If it is taken, the application reports that.
+    /// Holds a port without listening there, until `add` or `close` is called for it. If the port is in use, nothing is
+    /// reserved, and the application reports the error.
     pub(crate) fn reserve(&self, port: u16) {
         *self.reserved.lock() = dual_stack::occupy(port).ok().map(|socket| (port, socket));
     }
@@ -52,7 +54,8 @@ impl ApplicationPorts {
         self.reserved.lock().as_ref().map(|(port, _)| *port)
     }
 
-    /// Makes [`ApplicationPorts::add`] use this socket for its port, for as long as the caller keeps it.
+    /// Makes [`ApplicationPorts::add`] reuse this listening socket instead of binding its port anew, until the caller
+    /// drops the socket.
     pub(crate) fn offer(&self, socket: &Arc<Socket>) {
         let mut offered = self.offered.lock();
         offered.retain(|earlier| earlier.strong_count() > 0);
@@ -64,7 +67,8 @@ impl ApplicationPorts {
         self.offered.lock().iter().filter_map(Weak::upgrade).find(|socket| port_of(socket) == Some(port))
     }
 
-    /// Also listens at `binding`, unless the node does so already. Without `may_share`, it needs the port for itself.
+    /// Starts listening at `binding`, unless the node already does. Unless `may_share` is set, the port is bound
+    /// exclusively.
     pub(crate) fn add(&self, binding: Binding, may_share: bool) -> io::Result<()> {
         self.reserved.lock().take_if(|(port, _)| *port == binding.address.port());
         if self.open.borrow().iter().all(|own| own.binding != binding) {
@@ -97,7 +101,7 @@ impl ApplicationPorts {
         self.open.borrow().iter().map(|own| own.binding.address).collect()
     }
 
-    /// The ports of those addresses, and a reserved one.
+    /// The port numbers on which the node listens for the application, and the reserved port if there is one.
     pub(crate) fn numbers(&self) -> Vec<u16> {
         self.addresses().iter().map(SocketAddr::port).chain(self.reserved_port()).collect()
     }

@@ -1,26 +1,28 @@
 //! What a node knows about the erasures that its cluster's disks may have missed. It performs no I/O.
 //!
-//! Each node records which peers run. After a restart it has a *doubt*, because those may have accepted an erasure without
-//! it. The doubt ends when it meets a node that has none and descends from the same cluster, or when every node that may
-//! have been the last to run has returned with its disk.
+//! Each node records which peers run. After a restart it has a *doubt*, because those peers may have accepted an
+//! erasure while it was down. The doubt ends when the node meets a node of the same cluster that has none, or when
+//! every node that may have been the last to run has returned with its disk.
 //!
-//! Invariant: neither a node with a new disk nor another stale one ends a doubt. Both adopt it.
+//! Invariant: a peer with a new disk or a stale disk does not end a doubt merely by joining. It adopts the doubt.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The state that nodes exchange, and keep in their data directories.
+/// What a node knows about erasures of stored events that its disk may have missed. Nodes exchange it, and save it in
+/// their data directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Knowledge {
-    /// When the oldest node from which this one descends first started, in Unix milliseconds.
+    /// The earliest first start of this node or of any node whose `Knowledge` it has merged, in Unix milliseconds. It
+    /// tells a member of the old cluster from a node with a new disk.
     since_ms: u64,
     doubt: Option<Doubt>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Doubt {
-    /// The events from before this time may have been erased.
+    /// Events stored before this time may have been erased on other nodes.
     before_ms: u64,
     /// The nodes that may have kept running after this one stopped.
     awaited: BTreeSet<u16>,
@@ -46,9 +48,10 @@ impl Knowledge {
         Knowledge { doubt: doubt.unless_resolved(), ..self }
     }
 
-    /// Adds what a peer knows. Both then know the same.
+    /// Merges what a peer knows about missed erasures. Once the peer has merged this node's too, both are equal.
     pub(super) fn merge(&mut self, peer: Knowledge) {
-        // The events of a younger node are not in doubt, because they are newer than the stale disk.
+        // A node without a doubt ends the other's doubt, unless it first started later and so has a new disk. In that
+        // case only the events from before its start stay in doubt.
         let against = |doubt: Doubt, own_ms: u64, other_ms: u64| {
             (own_ms < other_ms).then(|| Doubt { before_ms: doubt.before_ms.min(other_ms), ..doubt })
         };
@@ -65,12 +68,13 @@ impl Knowledge {
         self.doubt = None;
     }
 
-    /// The time before which events may have been erased, if there is a doubt.
+    /// The time before which stored events may have been erased on other nodes. `None` if no erasure can have been
+    /// missed.
     pub(crate) fn doubts_before_ms(&self) -> Option<u64> {
         self.doubt.as_ref().map(|doubt| doubt.before_ms)
     }
 
-    /// The nodes whose return would end the doubt.
+    /// The ordinals of the nodes that may know of a missed erasure, and have not yet returned with their disks.
     pub(super) fn missing(&self) -> impl Iterator<Item = &u16> {
         self.doubt.iter().flat_map(|doubt| doubt.awaited.difference(&doubt.returned))
     }
@@ -92,7 +96,7 @@ impl Doubt {
 mod tests {
     use super::*;
 
-    /// A node of a cluster that was formed at the time 1, and restarts at `now_ms`.
+    /// The `Knowledge` of node `me` after a restart at `now_ms`, in a cluster that was formed at time 1.
     fn restarted(me: u16, running: &[u16], now_ms: u64) -> Knowledge {
         Knowledge::new(1).after_restart(me, &running.iter().copied().collect(), now_ms)
     }

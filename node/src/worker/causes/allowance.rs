@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 const BUDGET: Duration = Duration::from_millis(250);
-/// Time without a wait refills the budget, divided by this number.
+/// While the instance delays no link, its budget refills at 1/N of the elapsed time.
 const REFILL_DIVISOR: u32 = 10;
 const EXCUSED_FOR: Duration = Duration::from_secs(10);
 
@@ -19,7 +19,7 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    /// Charges a wait that has lasted from `since` until `now`. Returns whether the budget is used up.
+    /// Charges the instance for delaying a link from `since` until `now`. Returns whether its time budget is used up.
     pub(super) fn charge(&mut self, since: Instant, now: Instant) -> bool {
         let charged_at = self.charged_at.replace(now).unwrap_or(since);
         let refill = since.saturating_duration_since(charged_at) / REFILL_DIVISOR;

@@ -11,15 +11,16 @@ use std::time::{Duration, Instant};
 /// The shortest time without input on any link that counts as a stall.
 const STALL_MIN: Duration = Duration::from_millis(20);
 const PRECEDENCE: Duration = Duration::from_millis(50);
-/// The backlog has ended when no link has been busy for this long.
+/// The links of other instances count as having processed their backlog once none has been busy for this long.
 pub(super) const QUIET: Duration = Duration::from_millis(1);
-/// After a stall, the first packets reach their links within this time.
+/// After a stall of this node, the packets that have queued up in the kernel begin to reach their links within this
+/// time.
 const RECEIVE_TIME: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     busy_links: usize,
-    /// When a link last began or finished a read.
+    /// When the link of another instance last began or finished processing input.
     active_at: Option<Instant>,
     unread_until: Option<Instant>,
     precedes_until: Option<Instant>,
@@ -33,18 +34,20 @@ impl Backlog {
         self.busy_links = if is_busy { self.busy_links + 1 } else { self.busy_links.saturating_sub(1) };
     }
 
-    /// Gives the other instances' links precedence over this node's workers for `PRECEDENCE`.
+    /// Makes this node's own workers yield to the links of other instances, for at most `PRECEDENCE`.
     pub(super) fn begin(&mut self, now: Instant) {
         self.precedes_until = Some(now + PRECEDENCE);
     }
 
-    /// Records a stall that a late timer has revealed. The other nodes' packets may still wait in the kernel.
+    /// Records a stall of this node, detected by a timer that fired late. Packets of other nodes may still be unread in
+    /// the kernel.
     pub(super) fn note_stall(&mut self, now: Instant) {
         self.begin(now);
         self.unread_until = Some(now + RECEIVE_TIME);
     }
 
-    /// The end of the links' precedence, if they are working off a backlog.
+    /// Until when this node's own workers must yield to the links of other instances. `None` unless those links are
+    /// processing a backlog.
     pub(super) fn precedes_until(&self, now: Instant) -> Option<Instant> {
         let is_active = self.busy_links > 0 || self.active_at.is_some_and(|at| now < at + QUIET);
         let may_be_unread = self.unread_until.is_some_and(|until| now < until);

@@ -1,5 +1,5 @@
-//! The *removals* that this node has of each sender. Every bulk operation counts as one, because even a join takes a
-//! socket out of the broadcasts that except its room. It reads no clock.
+//! Tracks the bulk joins, leaves and disconnects of each worker and emitter feed. It reads no clock. All three are
+//! called *removals*, because even a join takes a socket out of the broadcasts that except its room.
 //!
 //! Invariant: a removal is [reached](Progress::reached) only when every shard has applied it, or it is *settled*: it
 //! has timed out, and the node closes the connections that it would change.
@@ -17,13 +17,14 @@ use tokio::sync::Notify;
 use super::{Cause, Stamp};
 use crate::worker::command::Bulk;
 
-/// How long stamps name a sender's last removal. Peers keep the operations of a sender that has ended for as long.
+/// How long the last bulk operation of a worker or emitter feed stays a causal dependency of new operations. Peers keep
+/// the operations of a worker that has ended for equally long.
 const NAMED_FOR: Duration = Duration::from_secs(600);
 const SENDERS_MAX: usize = 1_024;
-/// The bound for the overtaken removals of one sender.
+/// The most bytes of timed-out bulk operations that are remembered for one worker or emitter feed.
 const OVERTAKEN_BYTES_MAX: usize = 1 << 20;
 
-/// The position of each sender's last removal, and when it came.
+/// For each worker and emitter feed, the position of its last bulk join, leave or disconnect, and when that arrived.
 #[derive(Debug, Default)]
 pub(super) struct Latest(BTreeMap<u64, (u64, Instant)>);
 
@@ -38,7 +39,8 @@ impl Latest {
         }
     }
 
-    /// The last removal of each sender except `own`, unless it is older than `NAMED_FOR`.
+    /// The position of the last bulk operation of each worker and emitter feed except `own`. Omits operations older
+    /// than `NAMED_FOR`.
     pub(super) fn stamp(&mut self, own: u64, now: Instant) -> Stamp {
         self.0.retain(|_, (_, at)| now < *at + NAMED_FOR);
         let others = self.0.iter().filter(|(source, _)| **source != own);
@@ -46,25 +48,26 @@ impl Latest {
     }
 }
 
-/// The comparison of this node's removals with those of its peers, for messages that no stamp precedes.
+/// Requests and results of checks with the peers for bulk joins, leaves and disconnects that this node lacks. A shard
+/// needs one before it delivers a stored message that has arrived without its causal dependencies.
 #[derive(Debug, Default)]
 pub(crate) struct Check {
     wanted: Notify,
-    /// When the last comparison with each outcome began.
+    /// For each outcome, the start time of the last check that ended with it.
     began: Mutex<BTreeMap<Outcome, Instant>>,
 }
 
-/// How a comparison has ended. The better outcome comes first.
+/// The result of checking with the peers for bulk operations that this node lacks. The better result sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outcome {
-    /// No removal that the peers had is outstanding.
+    /// Every bulk operation that the peers listed has been applied on this node, or has timed out.
     Complete,
-    /// No peer has replied.
+    /// No peer replied in time, so this node may lack bulk operations.
     Unknown,
 }
 
 impl Check {
-    /// The best outcome of the comparisons that began at this time or later. If there is none, this requests one.
+    /// The best outcome of the finished checks that began at `time` or later. If there is none, requests a new check.
     pub(crate) fn since(&self, time: Instant) -> Option<Outcome> {
         let outcome = self.began.lock().iter().find(|(_, began)| **began >= time).map(|(outcome, _)| *outcome);
         if outcome.is_none() {
@@ -82,14 +85,16 @@ impl Check {
     }
 }
 
-/// How far the removals of one sender have taken effect.
+/// Tracks which bulk joins, leaves and disconnects of one worker or emitter feed have taken effect on this node.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// No link waits for the removals up to this position, because the sockets that they change have been closed.
+    /// No link waits for the bulk operations up to this position. After a timeout, the sockets that they would change
+    /// have been closed instead.
     settled: u64,
-    /// The removals that a shard may not have applied, oldest first. The link's budgets bound their number.
+    /// The bulk operations that some shard may not have applied yet, with their positions, oldest first. The link's
+    /// budgets bound their number.
     unapplied: VecDeque<(u64, Weak<Bulk>)>,
-    /// The removals that have timed out and have still not arrived.
+    /// The bulk operations that have timed out and have still not arrived on their own link.
     overtaken: Vec<Arc<Bulk>>,
 }
 
@@ -103,7 +108,8 @@ impl Progress {
         self.settled = self.settled.max(position);
     }
 
-    /// Records the overtaken removals after the position `passed`. If too many, forgets all and returns false.
+    /// Remembers the timed-out `bulks` that follow `passed`, the last position sent to the shards. If the list then
+    /// exceeds `OVERTAKEN_BYTES_MAX`, clears it and returns false.
     pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>], passed: u64) -> bool {
         let known = self.overtaken.last().map_or(0, |bulk| bulk.position);
         self.overtaken.extend(bulks.iter().filter(|bulk| bulk.position > known && !bulk.is_notice()).cloned());
@@ -116,7 +122,8 @@ impl Progress {
         fits
     }
 
-    /// The overtaken removals after the position `passed` whose effect depends on a room that `later` changes.
+    /// The timed-out bulk operations that name a room whose members `later` changes. First forgets those up to the
+    /// position `passed`, because they have arrived.
     pub(super) fn affected_by(&mut self, later: &Bulk, passed: u64) -> Vec<Arc<Bulk>> {
         self.overtaken.retain(|bulk| bulk.position > passed);
         let depends = |bulk: &&Arc<Bulk>| {
@@ -126,7 +133,8 @@ impl Progress {
         self.overtaken.iter().filter(depends).cloned().collect()
     }
 
-    /// The position up to which no removal is outstanding, if the shards have been sent the operations up to `passed`.
+    /// The position up to which every bulk operation has been applied or has timed out. `passed` is the position of the
+    /// last operation that the shards have been sent.
     pub(super) fn reached(&mut self, passed: u64) -> u64 {
         self.forget_applied();
         let applied = self.unapplied.front().map_or(passed, |(position, _)| passed.min(position.saturating_sub(1)));

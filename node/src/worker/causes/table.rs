@@ -1,4 +1,5 @@
-//! The positions of all senders on this node, and which of them a link must wait for. It reads no clock.
+//! How far this node has got in the operations of each sender (a worker, or one node's emitters), and which senders a
+//! link must wait for. It reads no clock.
 //!
 //! Invariant: a sender's entry stays for longer than stamps name it. So if a stamp names a sender without an entry,
 //! that sender is about to link.
@@ -20,13 +21,15 @@ use super::{
 };
 use crate::worker::command::Bulk;
 
-/// Stamps omit operations that are older than this. By then each node has them, or has lost their sender's link.
+/// An operation older than this is no longer listed as a causal dependency. By then each node has received it, or has
+/// lost the link that would bring it.
 const NAMED_FOR: Duration = Duration::from_secs(10);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// Beyond this many entries, no link waits for an unknown sender.
+/// The most workers and emitter feeds that the table tracks for waits. When it is full, no link waits for the
+/// operations of an unknown one.
 const SENDERS_MAX: usize = 4_096;
 
-/// The last operation of a sender that a client of this node may have received.
+/// The last operation of one worker or emitter feed that a client of this node may have received.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     position: u64,
@@ -36,7 +39,8 @@ struct Seen {
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// The node of its instance. All senders without one share an allowance.
+    /// The node that this worker or emitter feed belongs to, which selects its time budget. All entries with `None`
+    /// share one budget.
     node: Option<NodeId>,
     links: usize,
     has_linked: bool,
@@ -44,11 +48,12 @@ struct Entry {
     seen: Option<Seen>,
     /// The position of the last operation that the shards have been sent.
     passed: u64,
-    /// A cause that a link skipped while this sender was exempt. No link waits for the sender until it has arrived.
+    /// The position of an operation that a link did not wait for, because this entry's instance was exempt from causal
+    /// order. No link waits for this entry again until that operation has arrived.
     owed: u64,
-    /// When its link ended, or a stamp last named an operation that is missing.
+    /// When this entry's link last ended, or another link last depended on the entry. Unused entries expire from then.
     used_at: Option<Instant>,
-    /// When its link last began or finished a read.
+    /// When this entry's link last began or finished processing input.
     active_at: Option<Instant>,
     removals: Progress,
     advanced: Arc<Notify>,
@@ -63,7 +68,7 @@ pub(super) struct Table {
     removals: Latest,
 }
 
-/// Links and their positions.
+/// Registers links, and records how far their operations have been delivered.
 impl Table {
     pub(super) fn link(&mut self, source: u64, position: u64, now: Instant) {
         self.senders.retain(|_, it| it.links > 0 || it.used_at.is_some_and(|at| now < at + FORGET_AFTER));
@@ -118,7 +123,7 @@ impl Table {
     }
 }
 
-/// Removals.
+/// Tracks bulk joins, leaves and disconnects, which the names here call *removals*.
 impl Table {
     pub(super) fn note_removal(&mut self, source: u64, bulk: &Arc<Bulk>, now: Instant) {
         self.removals.insert((source, bulk.position), now);
@@ -129,7 +134,8 @@ impl Table {
         &mut self.removals
     }
 
-    /// How far this node is in a sender's operations. `None` if the sender is unknown and the table is full.
+    /// This node's progress through the operations of the worker or emitter feed `source`. `None` if `source` is
+    /// unknown and the table has no room for it.
     pub(super) fn standing(&mut self, source: u64, now: Instant) -> Option<Standing> {
         let Entry { has_linked, is_busy, passed, active_at, removals, .. } = self.named(source, now)?;
         let quiet = active_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
@@ -158,7 +164,8 @@ impl Table {
         affected.filter(|(_, bulks)| !bulks.is_empty()).collect()
     }
 
-    /// Finds or adds the entry of a sender that a stamp names. `None` if the table is full.
+    /// Finds or adds the entry of the worker or emitter feed `source`, and marks it as used. `None` if the table is
+    /// full.
     fn named(&mut self, source: u64, now: Instant) -> Option<&mut Entry> {
         if self.senders.len() >= SENDERS_MAX && !self.senders.contains_key(&source) {
             return None;
@@ -169,9 +176,10 @@ impl Table {
     }
 }
 
-/// Waits for missing causes.
+/// Decides which missing causal dependencies a link must wait for.
 impl Table {
-    /// Keeps only the causes that a link must wait for. Returns how many missing causes it has skipped.
+    /// Keeps in `stamp` only the causal dependencies that a link must wait for. Returns how many others are missing
+    /// too, but are not waited for.
     pub(super) fn retain_missing(&mut self, stamp: &mut Stamp, now: Instant) -> u64 {
         let mut skipped = 0;
         stamp.retain(|&(source, position)| {
@@ -202,23 +210,25 @@ impl Table {
         !is_excused
     }
 
-    /// Completes when a sender has advanced, or its link has ended.
+    /// A future that completes when `source` makes progress or its link ends. `None` if the table has no entry for it.
     pub(super) fn advanced(&self, source: u64) -> Option<OwnedNotified> {
         Some(self.senders.get(&source)?.advanced.clone().notified_owned())
     }
 
-    /// The senders in a stamp whose links have no input. The delay is theirs, and not this node's.
+    /// The workers and emitter feeds in `stamp` whose links have no input to process. Their operations are late through
+    /// no fault of this node.
     pub(super) fn late_senders(&self, stamp: &Stamp) -> Vec<u64> {
         let is_late = |source: &u64| self.senders.get(source).is_some_and(|sender| !sender.is_busy);
         stamp.iter().map(|(source, _)| *source).filter(is_late).collect()
     }
 
-    /// Charges a wait to a sender's instance. Returns whether that has used up its allowance.
+    /// Charges the instance of `source` for delaying a link from `since` until `now`. Returns whether its time budget
+    /// is used up.
     pub(super) fn charge(&mut self, source: u64, since: Instant, now: Instant) -> bool {
         self.allowance_of(source).charge(since, now)
     }
 
-    /// Exempts a sender's instance from causal order for a while. Returns false if it was exempt already.
+    /// Exempts the instance of `source` from causal order for a while. Returns false if it was exempt already.
     pub(super) fn excuse(&mut self, source: u64, now: Instant) -> bool {
         self.allowance_of(source).excuse(now)
     }

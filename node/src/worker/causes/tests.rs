@@ -1,4 +1,4 @@
-//! Tests how links wait for causes, on the simulated clock.
+//! Tests how links wait for causally earlier operations, on the simulated clock.
 
 use std::pin::Pin;
 
@@ -32,7 +32,7 @@ impl Scene {
         sender
     }
 
-    /// The milliseconds for which a link pauses at a cause that does not arrive.
+    /// Measures for how many milliseconds a link pauses if the operation `cause`, on which it depends, never arrives.
     fn wait(&self, cause: Cause) -> u64 {
         millis(pin!(self.link(EFFECT, 1).wait_for(vec![cause], &self.metrics)))
     }

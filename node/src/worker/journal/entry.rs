@@ -12,8 +12,8 @@ use crate::{
     worker::{room_types::Types, rooms},
 };
 
-/// The source of operations that have no position: those of the HTTP API and of the Redis bridge. Their time
-/// stands in for it.
+/// The `source` of journal entries from the HTTP API and the Redis bridge. They have no sequence number, so their
+/// timestamp serves as their `position`.
 pub(crate) const UNNUMBERED: u64 = 0;
 
 /// The key of a worker in [`Positions`].
@@ -35,7 +35,8 @@ pub(crate) struct Entry {
     pub(crate) types: Types,
     /// Only the source's own sockets are selected.
     pub(crate) local: bool,
-    /// It is the marker of a message to a history room. Only the node that has received it knows that.
+    /// Whether the entry marks the place of a message that is also stored in a room's history. It is not serialized, so
+    /// only the node that received the message knows this.
     #[serde(skip)]
     pub(crate) is_marker: bool,
     pub(crate) effect: Effect,

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::worker::timings::BusyTime;
 
-/// How long a report is valid. A worker reports every second, unless it is idle.
+/// How long a worker's report of its busy time stays valid. A worker reports every second, unless it is idle.
 const REPORT_HOLDS: Duration = Duration::from_millis(2_500);
 
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +16,7 @@ struct Reports {
     last_at: Instant,
 }
 
-/// The reports on one link. Its values are `None` until the worker has sent one.
+/// The busy time of one worker's event loop, from the worker's reports. `None` until the first report.
 #[derive(Debug, Default)]
 pub(crate) struct Busy(Mutex<Option<Reports>>);
 
@@ -27,12 +27,13 @@ impl Busy {
         *reports = Some(Reports { total, last, last_at: now });
     }
 
-    /// The busy time since the worker linked.
+    /// How long the worker's event loop has been busy in total since the worker linked.
     pub(crate) fn total(&self) -> Option<Duration> {
         self.0.lock().map(|it| it.total)
     }
 
-    /// The present utilization.
+    /// The utilization of the worker's event loop in its last report. It is 0 once that report is too old, because an
+    /// idle worker sends none.
     pub(crate) fn percent(&self, now: Instant) -> Option<u8> {
         self.0.lock().map(|it| if now < it.last_at + REPORT_HOLDS { it.last.percent() } else { 0 })
     }

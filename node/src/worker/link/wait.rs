@@ -19,33 +19,38 @@ use parking_lot::Mutex;
 pub(crate) const BEHIND: Duration = Duration::from_secs(1);
 /// The queueing delay above which `starling status` fails.
 pub(crate) const OVERLOADED: Duration = Duration::from_secs(10);
-/// The least time between two probes. It is just below two ticks, which may come early or late.
+/// The least time between two `PROBE` frames. It is just below two ping intervals, because the ping timer that sends
+/// them may fire early or late.
 const PROBE_PAUSE: Duration = Duration::from_millis(450);
-/// The most probes that await their reply.
+/// The most unanswered `PROBE` frames on one link.
 const PROBES_MAX: usize = 4_096;
-/// A worker that is behind and has replied to no probe for this long is blocked, and not merely slow.
+/// A worker that has had a `PROBE` frame to answer for this long, and has answered none, counts as blocked and not
+/// merely slow.
 pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(4);
-/// An event is slow if its handlers have run this long in one report, which covers about a second.
+/// An event name counts as slow if its handlers have run this long in total in one of the worker's timing reports,
+/// which covers about a second.
 const SLOW_EVENT_MIN: Duration = Duration::from_millis(200);
 const SLOW_EVENT_KEPT: Duration = Duration::from_secs(15);
 
-/// The queueing delay of one link.
+/// Measures how long clients' packets queue before one worker handles them.
 #[derive(Debug, Default)]
 pub(crate) struct Wait {
-    /// Whether a client's frame has been queued since the last probe.
+    /// Whether a client's frame has been queued for the worker since the last `PROBE` was due. If so, another is needed
+    /// to measure the queueing delay.
     has_input: AtomicBool,
-    /// The longest time for which a packet has waited at the node for credit, since the last probe was due.
+    /// The longest time for which this node has held a client's packet for lack of flow-control credit, since the last
+    /// `PROBE` was due.
     held_ms: AtomicU64,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// When each probe without a reply was sent, oldest first.
+    /// The send time of each unanswered `PROBE` frame, oldest first.
     sent: VecDeque<Instant>,
     checked_at: Option<Instant>,
     replied_at: Option<Instant>,
-    /// The round trip of the last probe.
+    /// The round-trip time of the last answered `PROBE` frame, or zero once the link is idle.
     measured: Duration,
     held: Duration,
     slow_event: Option<(String, Instant)>,
@@ -56,12 +61,14 @@ impl Wait {
         self.has_input.store(true, Relaxed);
     }
 
-    /// Records that a packet has waited at the node for this long, because the worker has no credit.
+    /// Records that this node has held a client's packet for `time`, because the worker had granted no flow-control
+    /// credit.
     pub(crate) fn note_held(&self, time: Duration) {
         self.held_ms.fetch_max(u64::try_from(time.as_millis()).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// Returns whether the caller has to send a probe now. Call it at least once a second.
+    /// Returns whether the caller must now send a `PROBE` frame to measure the queueing delay. Call it at least once a
+    /// second.
     pub(crate) fn begin_probe(&self, now: Instant) -> bool {
         let state = &mut *self.state.lock();
         if state.checked_at.is_some_and(|at| now < at + PROBE_PAUSE) {
@@ -79,7 +86,7 @@ impl Wait {
         is_due
     }
 
-    /// Records the reply to the oldest probe.
+    /// Records the worker's reply to the oldest unanswered `PROBE` frame, and with it a new round-trip time.
     pub(crate) fn end_probe(&self, now: Instant) {
         let state = &mut *self.state.lock();
         if let Some(sent) = state.sent.pop_front() {
@@ -99,8 +106,8 @@ impl Wait {
         state.oldest(now).min(since_reply) >= BLOCKED_AFTER
     }
 
-    /// Records the running times of the handlers in one report. The time of the present slow event counts double, so
-    /// that the label of an alert does not alternate.
+    /// Picks the slowest event from a worker's report of handler times. The event picked before counts double, so that
+    /// an alert's label does not alternate between two similar events.
     pub(crate) fn note_handlers<'a>(&self, times: impl Iterator<Item = (&'a str, Duration)>, now: Instant) {
         let slow_event = &mut self.state.lock().slow_event;
         let is_current = |name: &str| slow_event.as_ref().is_some_and(|(current, _)| current == name);
@@ -110,7 +117,8 @@ impl Wait {
         }
     }
 
-    /// The event whose handlers have recently run longest, while the worker is behind.
+    /// The name of the event whose handlers have recently run longest. `None` unless the queueing delay is at least
+    /// `BEHIND`.
     pub(crate) fn slow_event(&self, now: Instant) -> Option<String> {
         let (name, at) = self.state.lock().slow_event.clone()?;
         (now < at + SLOW_EVENT_KEPT && self.duration(now) >= BEHIND).then_some(name)

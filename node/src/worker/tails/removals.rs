@@ -1,7 +1,7 @@
-//! The last removals (bulk operations) of one sender. They are kept apart from its other operations, so that a peer can
-//! still fetch them after a burst of broadcasts.
+//! The recent bulk joins, leaves and disconnects (*removals*) of one worker or emitter feed. They are kept apart from
+//! its other operations, so that a peer can still fetch them after a burst of broadcasts.
 //!
-//! Invariant: the record has every removal after its start.
+//! Invariant: the record has every bulk operation after the position `start`.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -19,17 +19,17 @@ use crate::{
 
 const BYTES_MAX: usize = 256 << 10;
 
-/// The removals that a peer lacks.
+/// The reply to a peer that lacks bulk joins, leaves or disconnects of one worker or emitter feed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Missed {
-    /// They are complete up to this position.
+    /// The position up to which `frames` has all the requested bulk operations.
     pub(crate) upto: u64,
     #[serde(with = "base64_bytes")]
     frames: Bytes,
 }
 
 impl Missed {
-    /// Returns `upto` and the removals, or `None` if they are malformed.
+    /// Returns `upto` and the decoded bulk operations, or `None` if the frames are malformed.
     pub(crate) fn decode(mut self) -> Option<(u64, Vec<Arc<Bulk>>)> {
         let mut bulks = Vec::new();
         while let Some(numbering) = decode(&mut self.frames).ok()? {
@@ -45,13 +45,13 @@ impl Missed {
 #[derive(Debug, Default)]
 pub(super) struct Record {
     start: u64,
-    /// The position and the frames of each removal, oldest first.
+    /// The position and the encoded frames of each bulk join, leave or disconnect, oldest first.
     removals: VecDeque<(u64, Vec<u8>)>,
     bytes: usize,
 }
 
 impl Record {
-    /// A record of the removals that follow a position.
+    /// Creates an empty record for the bulk operations after the position `start`.
     pub(super) fn after(start: u64) -> Record {
         Record { start, ..Record::default() }
     }
@@ -68,7 +68,8 @@ impl Record {
         }
     }
 
-    /// The removals for a peer that has the operations up to `after`. This node has those up to `upto`.
+    /// The bulk operations for a peer that has everything up to the position `after`. `upto` is this node's position.
+    /// If some have already been dropped, the reply is empty and covers nothing beyond `after`.
     pub(super) fn since(&self, after: u64, upto: u64) -> Missed {
         if after < self.start {
             return Missed { upto: after, frames: Bytes::new() };

@@ -1,4 +1,5 @@
-//! The last event that this node has received for each value's log. It shows whether a log that is read is up to date.
+//! The last broadcast that this node has received for each room and event name of `replay.retain`. It shows whether the
+//! hidden room that stores those events, their *log*, is up to date when it is read.
 //!
 //! Invariant: the table has the last event of every log that has had one since `complete_since_us`.
 
@@ -10,38 +11,42 @@ use super::{EventKey, Stamp, newest};
 use crate::{formats::maps::HashMap, worker::link::Link};
 
 const SECOND_US: u64 = 1_000_000;
-/// An entry stays at least this long, unless the table is full. A node has stored its write or given up by then.
+/// An entry stays at least this long, unless the table is full. By then the node that stores the entry's event has
+/// succeeded or given up.
 const KEPT_US: u64 = 45 * SECOND_US;
-/// The most memory of the table.
+/// The memory limit for the table of the last received retained events.
 const BYTES_MAX: usize = 8 << 20;
-/// What an entry is charged in addition to the name of its log.
+/// The bytes that an entry counts against `BYTES_MAX`, in addition to the length of its key.
 const ENTRY_BYTES: usize = 160;
-/// How long after its stamp a stored event may still arrive at this node, together with earlier ones.
+/// For this long after a stored event's timestamp, the live broadcast of that event and earlier ones may still reach
+/// this node.
 const ARRIVAL_US: u64 = 15 * SECOND_US;
-/// The time before an entry's first check, and between two that fail.
+/// The delay before the first check that a received event has been stored, and between repeated checks.
 const CHECK_US: u64 = 2 * SECOND_US;
 
 #[derive(Debug)]
 struct Entry {
     time_us: u64,
     event: EventKey,
-    /// The link of the event's sender, if that sender makes sure that the event is stored for as long as it runs.
+    /// The link that brought the event, if its worker or emitter retries until the event is stored. No check is needed
+    /// while that link is open.
     sender: Weak<Link>,
-    /// When to check that the log has this event. `None` once it has the event, or no value to remove.
+    /// When to check that this event has been stored. `None` once it has, or once no outdated event is left to delete.
     check_at_us: Option<u64>,
 }
 
-/// How a log compares with the events that this node has received.
+/// How the stored retained event of a room compares with the last such broadcast that this node has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Current,
-    /// The log lacks this event.
+    /// This node has received the given event, but the store does not have it yet.
     Behind(Stamp),
-    /// The log's newest event has not reached this node yet.
+    /// The store has a newer event, whose live broadcast has not reached this node yet.
     Ahead,
 }
 
-/// Two generations of entries. The older one is dropped as a whole.
+/// The last broadcast that this node has received for each room and retained event name. Entries expire in two
+/// generations, of which the older is dropped as a whole.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     recent: HashMap<RoomKey, Entry>,
@@ -57,7 +62,8 @@ impl Seen {
         self.recent_bytes + self.older_bytes
     }
 
-    /// Records an event. Its log is checked once the link of `sender` has ended, or without a `sender` in any case.
+    /// Records the latest event for `log`, the hidden room that stores it. Whether it was stored is checked after the
+    /// link `sender` has ended, or after a short delay if `sender` is `None`.
     pub(crate) fn note(&mut self, log: &RoomKey, event: EventKey, sender: Option<&Arc<Link>>, time_us: u64) {
         if self.recent_bytes >= BYTES_MAX / 2 {
             self.drop_older(time_us);
@@ -70,7 +76,7 @@ impl Seen {
         }
     }
 
-    /// Records that some events up to now will never arrive.
+    /// Records that this node may have missed broadcasts up to now, so that no read of a retained event waits for them.
     pub(crate) fn note_missed(&mut self, now_us: u64) {
         self.complete_since_us = now_us;
     }
@@ -80,11 +86,13 @@ impl Seen {
         Some(Stamp { time_us: entry.time_us, event: Some(entry.event) })
     }
 
-    /// Compares the last `frames` of a log with the table.
+    /// Compares the last stored writes (`frames`) of the hidden room `log` with the last event that this node has
+    /// received for it.
     pub(crate) fn compare(&self, log: &RoomKey, frames: &[Arc<Frame>], now_us: u64) -> Standing {
         let (stored, last) = (newest(frames).map(|frame| Stamp::of(frame)), self.last(log));
         if let Some(last) = last {
-            // An event that is in the log but is not the newest has been replaced by a concurrent one.
+            // If the received event is stored but is not the newest, a concurrent event has replaced it. The store is
+            // then up to date too.
             let is_listed = |frame: &Arc<Frame>| Stamp::of(frame).event.filter(|it| it.is_unique()) == last.event;
             if stored.is_some_and(|stored| stored.event == last.event) || frames.iter().any(is_listed) {
                 return Standing::Current;
@@ -98,7 +106,8 @@ impl Seen {
         if stored.is_some_and(is_expected) { Standing::Ahead } else { Standing::Current }
     }
 
-    /// Drops old entries, and returns at most `count` logs whose last event may never be stored.
+    /// Drops old entries. Returns up to `count` hidden rooms that are due for a check, because the last event received
+    /// for them may never be stored.
     pub(crate) fn take_doubtful(&mut self, count: usize, now_us: u64) -> Vec<RoomKey> {
         if now_us >= self.recent_since_us + KEPT_US {
             self.drop_older(now_us);
@@ -114,7 +123,7 @@ impl Seen {
         doubtful.take(count).map(postpone).collect()
     }
 
-    /// Records that a log has its last event, or no value.
+    /// Ends the checks of the hidden room `log`, because it stores the last received event or no event at all.
     pub(crate) fn note_checked(&mut self, log: &RoomKey) {
         if let Some(entry) = self.recent.get_mut(log).or_else(|| self.older.get_mut(log)) {
             entry.check_at_us = None;

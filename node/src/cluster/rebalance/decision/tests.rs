@@ -23,7 +23,7 @@ fn decide(decide: fn(&[Standing], &Plan) -> Decision, nodes: &[Standing]) -> Dec
     decide(nodes, &plan(&nodes.iter().map(load).collect::<Vec<_>>(), None).unwrap())
 }
 
-/// The limits and the leader.
+/// Unwraps a decision to rebalance into each node's disconnect limit and the coordinator's index.
 fn moved(decision: Decision) -> (Vec<u64>, usize) {
     let Decision::Move(Move { plan, leader, .. }) = decision else { panic!("{decision:?}") };
     (plan.limits, leader)
@@ -79,7 +79,8 @@ fn an_overload_that_follows_moved_clients_moves_only_an_excess() {
     let second = |connections| overloaded(connections, Motive::Backlog);
     assert_eq!(moved(decide(for_overload, &[relieved(40, 20), second(60)])), (vec![0, 26], 1));
     assert_eq!(decide(for_overload, &[relieved(40, 40), second(40)]), Decision::Stay);
-    // This one was behind before that move, or has fallen behind long after it.
+    // The second node's overload began before the first node's rebalance, or long after it, so it is not a result of
+    // that rebalance.
     for ago in [20, 30 + FOLLOWS_S] {
         assert_eq!(moved(decide(for_overload, &[relieved(ago, 40), second(40)])).0, [0, 27]);
     }
