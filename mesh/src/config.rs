@@ -31,12 +31,13 @@ pub struct Config {
     /// The node's failure zone; empty for none, and only 63 bytes count. While all members have a zone, each slot is
     /// spread over as many zones as possible.
     pub zone: String,
-    /// Whether to remove a member from the view some seconds after it has left, or is down and the seeds no longer
-    /// list it. This suits nodes that get a new ordinal at each start.
+    /// Whether to remove a member from the membership view a few seconds after it has left, or after it is down and the
+    /// seeds no longer resolve to its address. This suits clusters whose nodes get a new node number (ordinal) at each
+    /// start.
     pub forgets_unlisted: bool,
-    /// Whether to refuse a new link to a node of another service. That is the case if the peer has this setting too,
-    /// the two share no seed, each one's seeds list that node itself, and the seeds of one do not list the other node.
-    /// It has no effect with more than 200 seeds.
+    /// Whether to refuse a new link to a node that has the same key but belongs to another deployment. A peer counts as
+    /// such if both nodes have this setting and share no seed, each node's seeds list its own address, and the seeds of
+    /// at least one omit the other's address. The setting has no effect with more than 200 seeds.
     pub refuses_other_services: bool,
     /// Timer settings.
     pub timings: Timings,

@@ -138,8 +138,8 @@ impl Mesh {
         self.shared.seeking.store(seeking, Relaxed);
     }
 
-    /// When a lane last received bytes from a node; `None` without a link. The parts of a large frame count too, so a
-    /// node is seen to be alive while its later frames wait behind that one.
+    /// When any lane of the link to node `from` last received bytes; `None` without a link. Fragments of a large frame
+    /// count too, so the node is seen to be alive while its other frames queue behind the large one.
     pub fn last_received(&self, from: NodeId) -> Option<Instant> {
         self.shared.links.load().get(&from)?.lanes().iter().filter_map(|lane| *lane.received_at.lock()).max()
     }
@@ -178,7 +178,8 @@ impl Mesh {
         }
     }
 
-    /// Opens a stream to a node, whose handler receives `head`. The peer must send first.
+    /// Opens a byte stream to node `to`, whose stream handler receives `head`. The peer must write to the stream before
+    /// this node does.
     pub fn open_stream(
         &self,
         to: NodeId,

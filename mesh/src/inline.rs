@@ -146,7 +146,8 @@ impl Shared {
     }
 
     fn wake_host(&self) {
-        // The woken thread may run at once, and would block on the lock when it registers again.
+        // Wake a clone, outside the lock: the woken thread may run at once, and needs the lock to register its waker
+        // again.
         let host = self.host.lock().clone();
         host.wake();
     }

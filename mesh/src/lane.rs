@@ -64,7 +64,7 @@ pub(crate) struct Lane {
     wake: Notify,
     pub(crate) sent: Traffic,
     pub(crate) received: Traffic,
-    /// When bytes were last read.
+    /// When this lane last received bytes from the peer.
     pub(crate) received_at: Mutex<Option<Instant>>,
     refused: AtomicU64,
 }

@@ -13,8 +13,8 @@
 //! - The view is regularly compared with foca's member list instead of relying only on notifications.
 //! - A process stops if it learns of an edition of itself that it never announced.
 //!
-//! Invariants: there is one entry per ordinal, and the highest generation wins. Every other timer that foca sets
-//! fires, possibly late. Equal seeds and inputs give equal outputs.
+//! Invariants: there is one entry per ordinal, and the highest generation wins. Apart from the gossip timer, every
+//! timer that foca sets fires, possibly late. Equal seeds and inputs give equal outputs.
 
 pub(crate) mod codec;
 mod forgetting;
@@ -89,7 +89,7 @@ pub(crate) struct Membership {
     timings: Timings,
     effects: Effects,
     timers: Timers,
-    /// The gossip timer and its due time, while there is nothing to gossip.
+    /// foca's gossip timer and its due time, parked here while there are no updates to gossip.
     idle_gossip: Option<(Instant, Timer<Identity>)>,
     roster: Roster,
     /// The edition of this node's identity, and a SWIM incarnation number high enough to refute every suspicion of it

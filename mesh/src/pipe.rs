@@ -91,7 +91,7 @@ pub struct Pipe {
     counters: Arc<Counters>,
     /// Counts against the limit of open pipes, if this node opened the pipe.
     _permit: Option<OwnedSemaphorePermit>,
-    /// Counts a long-lived pipe, whichever node opened it.
+    /// For a long-lived pipe, a token that includes it in the link's count of such pipes, whichever node opened it.
     _count: Option<Arc<()>>,
 }
 

@@ -35,8 +35,9 @@ use crate::{clock, inline};
 
 /// How often the mesh thread checks a socket that it has lent.
 const PERIOD: Duration = Duration::from_millis(100);
-/// The socket is lent after this many reads within [`BUSY_WINDOW`]. With fewer, the checks would cost more wake-ups than
-/// lending saves. The heartbeats of a few peers stay below it.
+/// The mesh thread lends the UDP socket to the application's threads after this many reads within [`BUSY_WINDOW`]. At a
+/// lower rate, the periodic checks of a lent socket would cost more wake-ups than lending saves. The heartbeats of a
+/// few peers stay below this rate.
 const BUSY_READS: usize = 20;
 const BUSY_WINDOW: Duration = Duration::from_millis(400);
 /// The holder ids that belong to no [`Receiver`].
@@ -58,7 +59,7 @@ pub(crate) struct Reception {
     is_readable: AtomicBool,
     /// Wakes QUIC's endpoint task, which reads the socket.
     endpoint: Mutex<Waker>,
-    /// The successful reads since the period or the window began.
+    /// The number of successful reads of the UDP socket since the current `PERIOD` or `BUSY_WINDOW` began.
     reads: AtomicUsize,
 }
 

@@ -13,7 +13,8 @@ use crate::{pipe::PIPES, windows::STREAMS};
 
 /// The limit of a new link.
 pub(crate) const INITIAL: u32 = 256;
-/// The limit that leaves streams for requests while [`PIPES`] pipes and all [`crate::Stream`]s are open.
+/// A limit on concurrent QUIC streams that leaves some for requests even while [`PIPES`] pipes and all
+/// [`crate::Stream`]s are open.
 #[expect(clippy::cast_possible_truncation, reason = "a few thousand")]
 const MAX: u32 = (PIPES + STREAMS) as u32 + 16;
 
@@ -38,8 +39,8 @@ impl StreamLimit {
         self.serving.fetch_sub(1, Relaxed);
     }
 
-    /// Grants streams for [`PIPES`] pipes, and for `further` ones. Pipes have a low priority, so a peer can open many
-    /// before this node receives them.
+    /// Raises the peer's QUIC stream limit to fit [`PIPES`] pipes (application byte streams) plus `further` more. It is
+    /// raised in advance because pipes have a low priority, so a peer can open many before this node receives them.
     pub(crate) fn allow_pipes(&self, further: usize) {
         self.raise_to(MAX.saturating_add(u32::try_from(further).unwrap_or(u32::MAX)));
     }

@@ -12,13 +12,14 @@ pub trait CertificateRule: std::fmt::Debug + Send + Sync {
     /// Fails unless `leaf`, with the intermediate certificates of `chain`, is valid for `name`.
     fn check(&self, leaf: &Der<'_>, chain: &[Der<'_>], name: &ServerName<'_>, now: UnixTime) -> Result<(), Error>;
 
-    /// The authorities that the client advertises.
+    /// The certificate authorities that the TLS client advertises to the server as trusted.
     fn hints(&self) -> Option<&[DistinguishedName]> {
         None
     }
 }
 
-/// Applies a [`CertificateRule`], and accepts signatures with these algorithms.
+/// A TLS server verifier that checks the certificate with a [`CertificateRule`], and the handshake's signature with the
+/// given algorithms.
 #[derive(Debug)]
 pub struct Verifier<T>(pub T, pub WebPkiSupportedAlgorithms);
 

@@ -29,14 +29,15 @@ const _: () = assert!(
         && SEND_WINDOW >= LANE_WINDOWS as u64 + PIPE_WINDOWS as u64 + (1 << 20)
 );
 
-/// Enlarges the windows of one link as it opens streams and further pipes. They never shrink.
+/// Enlarges the QUIC flow-control windows of one link as the link opens more streams and pipes. The windows never
+/// shrink.
 #[derive(Debug)]
 pub(crate) struct Windows {
     connection: Connection,
     reserved: Mutex<Reserved>,
 }
 
-/// What the windows have room for.
+/// The numbers of streams and of additional pipes for which the link's flow-control windows have been enlarged.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Reserved {
     streams: usize,
@@ -48,12 +49,12 @@ impl Windows {
         Windows { connection, reserved: Mutex::default() }
     }
 
-    /// Makes room for what this many [`crate::Stream`]s can have in flight.
+    /// Enlarges the flow-control windows to fit the bytes that this many [`crate::Stream`]s can have in flight.
     pub(crate) fn reserve_for_streams(&self, streams: usize) {
         self.reserve(Reserved { streams, further_pipes: 0 });
     }
 
-    /// Makes room for this many pipes beyond those of a new link.
+    /// Enlarges the flow-control windows to fit this many pipes in addition to those that a new link allows.
     pub(crate) fn reserve_for_pipes(&self, further_pipes: usize) {
         self.reserve(Reserved { streams: 0, further_pipes });
     }

@@ -219,7 +219,8 @@ fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
     let is_taken = context.settings().config.is_instance() && ended.as_ref().is_err_and(anyhow::Error::is::<RunError>);
     if is_taken {
-        // The folder may be a copy. Its saved state then describes the roles of the node that has kept the number.
+        // Save no slot state, because the data directory may be a copy. The state would then describe the roles of the
+        // other node, which still runs under this node number.
         slots.clear();
     }
     let closed = save_slots(context, slots).and(context.store.close().context("the store was not closed cleanly"));
@@ -246,7 +247,8 @@ async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, contex
     }
 }
 
-/// Whether the supervisor decides when the shutdown begins.
+/// Whether the shutdown may be postponed so that the application keeps serving its clients (`drain.linger`). The
+/// supervisor then decides when the shutdown begins.
 fn may_linger(context: &Context) -> bool {
     let is_first =
         context.shutdown.urgency() == Urgency::None && !context.application.lingering().before_stop().is_cancelled();

@@ -358,7 +358,8 @@ struct ExplainArgs {
 
 /// Runs the command given on this process's command line. Usage errors exit with code 2.
 ///
-/// The commands `serve` and `start` pass their configuration to `serve`, which runs the node until it stops.
+/// The subcommands `serve` and `start` pass their configuration to the function `serve`, which runs the node until it
+/// stops.
 pub fn run(serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
     run_with("", serve)
 }

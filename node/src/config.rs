@@ -113,7 +113,7 @@ pub struct Server {
     pub proxy_protocol: bool,
     /// Number of shard threads, 1–64.
     pub shards: usize,
-    /// Whether `starling start` with one process fills the shards one after another.
+    /// Whether, under `starling start` with one process, clients fill one shard before the next shard gets any.
     pub(crate) pack_shards: bool,
     /// TLS on the client port.
     pub tls: TlsFiles,
@@ -127,7 +127,7 @@ pub struct Server {
     pub(crate) upstream: Option<Url>,
     /// How long a request waits for the application.
     pub(crate) upstream_wait: Duration,
-    /// Whether clients share connections to the application.
+    /// Whether the requests of different clients may share a connection to `upstream`.
     pub(crate) upstream_pool: bool,
 }
 
@@ -166,7 +166,7 @@ pub struct SocketIo {
     pub transports: Transports,
     /// Whether clients of Socket.IO 1 and 2 are served too.
     pub allow_eio3: bool,
-    /// The patterns of the cookies that are no credentials of a recoverable session.
+    /// Name patterns of the cookies that connection state recovery does not treat as a session's credentials.
     pub(crate) recovery_ignored_cookies: Vec<String>,
     /// Prefix of the built-in events, `room:` by default.
     pub builtin_prefix: String,
@@ -263,6 +263,6 @@ pub struct Log {
 pub(crate) struct Compression {
     /// Whether messages are compressed for clients that support it.
     pub(crate) enabled: bool,
-    /// Smaller messages are sent uncompressed.
+    /// Messages smaller than this are sent uncompressed.
     pub(crate) threshold: Size,
 }

@@ -49,7 +49,7 @@ pub(crate) type SecondsGauge = Gauge<f64, AtomicU64>;
 /// Seconds by the id and the name of a worker.
 type ByWorker = Family<[(&'static str, String); 2], Counter<f64, AtomicU64>>;
 
-/// Seconds by the id and the name of a worker, and by its slow event.
+/// A gauge in seconds with three labels: a worker's id, its name, and the name of the event that slows it down.
 type ByWorkerAndEvent = Family<[(&'static str, String); 3], Gauge<f64, AtomicU64>>;
 
 /// The exposition format of the metrics.
@@ -194,7 +194,7 @@ metrics! {
     webhook_waiting_bytes: Gauge = "Bytes of webhook events that await delivery";
     workers: Gauge = "Workers linked to this node";
     worker_links: By<WorkerTransport, Gauge> = "Workers linked to this node, by how their links travel";
-    // These three are filled before each scrape, so that they have only the linked workers.
+    // The next three metrics are rebuilt before each scrape, so that they list only the workers that are still linked.
     worker_blocked_seconds: ByWorker = "How long each linked worker's event loop has been blocked";
     worker_busy_seconds: ByWorker = "How long each linked worker's event loop has been busy";
     worker_wait_seconds: ByWorkerAndEvent = "How long a client's packet waits for each worker";

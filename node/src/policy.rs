@@ -160,7 +160,7 @@ impl Policy {
         self.replay.covers(room)
     }
 
-    /// Whether a room keeps the values of `replay.retain`.
+    /// Whether a room keeps its latest event for each name in `replay.retain`.
     pub(crate) fn has_values(&self, room: &str) -> bool {
         self.replay.has_values(room)
     }
@@ -169,7 +169,8 @@ impl Policy {
         self.has_replay(room) || self.has_values(room)
     }
 
-    /// Whether a room of the store has a replay, or is the log of a value.
+    /// Whether a stored room serves `replay`: its events are replayed to joining sockets, or it is a hidden room that
+    /// holds a latest event for `replay.retain`.
     pub(crate) fn is_replay_room(&self, room: &RoomKey) -> bool {
         !room.holds_edits() && (self.has_replay(room.room()) || value_log::parse(room.room()).is_some())
     }

@@ -52,7 +52,7 @@ pub(crate) struct Disk {
     retention_ms: AtomicU64,
     /// The size that the caller allows now, if it is below that of `budget`.
     max_bytes: AtomicU64,
-    /// The memory that the caller allows the index.
+    /// The bytes of memory that the store's user allows for the in-memory index.
     index_bytes_max: AtomicU64,
     /// The size of the readable records that a full store has removed.
     evicted: AtomicU64,

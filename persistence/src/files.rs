@@ -47,7 +47,8 @@ pub(crate) struct Files {
     identity: (u64, u64),
     catalog: Mutex<Catalog>,
     overhead: Mutex<Overhead>,
-    /// The last log and the last bodies that were written, so that an awaited write need not open them again.
+    /// Open handles of the last log file and the last file of bodies that were written, so that a write that a caller
+    /// awaits need not reopen them.
     written: Mutex<[Option<OpenFile>; 2]>,
 }
 

@@ -122,7 +122,7 @@ impl Index {
         self.next_frame
     }
 
-    /// An estimate of the memory that the live records and their rooms take here.
+    /// An estimate of the memory that this index uses for the live records and their rooms.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.memory_bytes
     }
@@ -208,7 +208,8 @@ impl Index {
         self.remove_from(slot, |slot, segments| slot.remove_unreadable(retention, now_ms, segments))
     }
 
-    /// Removes the first records of some rooms of one slot, as [`Slot::shorten`] describes, and returns their size.
+    /// Removes the oldest records of a slot's expendable rooms that exceed `bytes_max`, as [`Slot::shorten`] describes.
+    /// Returns the bytes removed.
     pub(crate) fn shorten(&mut self, slot: usize, retention: &dyn Retention, bytes_max: u64) -> u64 {
         self.remove_from(slot, |slot, segments| slot.shorten(retention, bytes_max, segments))
     }

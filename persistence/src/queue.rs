@@ -41,7 +41,8 @@ pub(crate) const CONGESTED: usize = 32;
 /// When this many bytes are queued, they are written without waiting for the commit interval.
 pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
-/// The most bytes of [`Work::Awaited`].
+/// The most bytes in a batch that is written as [`Work::Awaited`]: ahead of the commit interval, because a caller waits
+/// for it.
 const AWAITED_BYTES: u64 = 16 * 1024;
 
 /// The health of the store.
@@ -103,14 +104,15 @@ struct State {
     unwritten_bytes: usize,
     /// Writes below this number do not wait for the commit interval.
     urgent: u64,
-    /// The syncer has been woken for the writes below this number.
+    /// The thread that syncs the files has already been woken for the writes with sequence numbers below this one.
     sync_requested: u64,
     /// [`Degradation::Failed`] ends when the writes below this number are durable.
     recovered_at: Option<u64>,
     session: u64,
     /// Pending confirmations, each with the number of writes that were accepted before it.
     confirmations: VecDeque<(u64, Confirmation)>,
-    /// The confirmations that wait only until the kernel has the write. They trigger no early sync.
+    /// Pending confirmations that wait only until the kernel has the earlier writes, each with the number of those
+    /// writes. They trigger no early sync.
     write_confirmations: VecDeque<(u64, Confirmation)>,
     requests: VecDeque<(u64, Request)>,
     /// For the request being served, the number of writes that were accepted before it.
@@ -145,7 +147,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Accepts all writes or none.
+    /// Adds `writes` to the queue: either all of them, or none.
     pub(crate) fn push(&self, writes: Vec<Write>) -> Result<(), AppendError> {
         let cost: usize = writes.iter().map(Write::cost).sum();
         let has_forget = writes.iter().any(Write::is_forget);
@@ -277,7 +279,7 @@ impl Queue {
         state.written += count as u64;
     }
 
-    /// Completes the confirmations of the writes that are in the files.
+    /// Calls the callbacks of `confirm_written` whose writes have all been passed to the kernel.
     pub(crate) fn complete_written(&self) {
         let mut state = lock(&self.state);
         let count = state.write_confirmations.partition_point(|(accepted, _)| *accepted <= state.written);
@@ -286,7 +288,8 @@ impl Queue {
         confirmed.into_iter().for_each(|(_, reply)| reply(true));
     }
 
-    /// Whether the files have urgent writes for which the syncer has not been woken. The caller must then wake it.
+    /// Whether the files have writes that must be synced now, and the sync thread has not been woken for them yet. If
+    /// so, the caller must wake it.
     pub(crate) fn take_sync_request(&self, session: u64) -> Result<bool, Fault> {
         let mut state = self.lock_for(session)?;
         let is_due = state.sync_requested < state.urgent.min(state.written);

@@ -96,7 +96,7 @@ fn relieve_pressure(session: &Session, trimmer: &mut Trimmer, spare: u64, now_ms
         session.queue().signals.writer.notify();
         return Ok(true);
     }
-    // Each step is followed by a checkpoint, so very small steps would be slow.
+    // Bound the bytes to free in one step. Each step is followed by a checkpoint, so very small steps would be slow.
     let step = shortfall.clamp(disk.budget().reserve() / 2, disk.budget().reserve() * 2);
     let mut trim = || {
         let Some(retention) = session.queue().retention() else { return Ok(false) };

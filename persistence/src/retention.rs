@@ -21,8 +21,9 @@ pub trait Retention: Send + Sync {
         Duration::ZERO
     }
 
-    /// Whether a room loses records first when memory is short. A full store in memory shortens the largest such rooms
-    /// before it evicts the oldest records, and [`crate::Store::limit_index_to`] applies to them.
+    /// Whether a room is among the first to lose records when memory is short. A full in-memory store shortens the
+    /// largest such rooms before it evicts the oldest records of all rooms. [`crate::Store::limit_index_to`] also
+    /// affects only such rooms.
     fn is_expendable(&self, _room: &[u8]) -> bool {
         false
     }

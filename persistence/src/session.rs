@@ -138,7 +138,8 @@ impl Session {
         Ok(free)
     }
 
-    /// As `check_free_space`, but without a system call if the last check has found enough.
+    /// The free bytes of the file system. Like `check_free_space`, but reuses the last result if that was enough for
+    /// writing.
     pub(crate) fn last_free_space(&self) -> Result<u64, Fault> {
         let last = self.queue.counters.free_bytes.load(Relaxed);
         if last >= WRITE_FREE_BYTES { Ok(last) } else { self.check_free_space() }

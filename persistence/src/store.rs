@@ -223,7 +223,7 @@ impl Store {
         self.0.queue.push(vec![Write::Forget(slot, room)])
     }
 
-    /// Like [`Store::forget`], for the room's records at `offsets`.
+    /// Like [`Store::forget`], but removes only the room's records at `offsets`.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or the room key is invalid.
@@ -246,7 +246,7 @@ impl Store {
         self.forget_range(slot, b"\xff", &(0..=0))
     }
 
-    /// Like [`Store::forget`], for all rooms of a slot and its marker.
+    /// Like [`Store::forget`], but removes the records of all rooms of a slot, and the slot's marker.
     ///
     /// # Errors
     /// [`AppendError::Closed`].
@@ -254,8 +254,8 @@ impl Store {
         self.0.queue.push(vec![Write::Forget(slot, Bytes::new())])
     }
 
-    /// Stores `value` for `slot`, replacing the one before, until the next [`open`] returns it in [`Opened::meta`].
-    /// In a full store it displaces the oldest history.
+    /// Stores `value` for `slot`, replacing the previous value, until the next [`open`] returns it in [`Opened::meta`].
+    /// A full store evicts its oldest records to make room for it.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than 1 GiB.
@@ -264,8 +264,8 @@ impl Store {
         self.0.queue.push(vec![Write::meta(slot, value)])
     }
 
-    /// Sets the marker of a slot. It survives restarts and crashes until it is replaced or [`Store::forget_slot`]
-    /// removes it, and it never survives a crash without the writes before it.
+    /// Sets the marker of a slot, a small value for the caller's use. It survives restarts and crashes until it is
+    /// replaced or [`Store::forget_slot`] removes it. If it survives a crash, so do all earlier writes.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than [`MARKER_BYTES_MAX`] bytes.
@@ -314,9 +314,10 @@ impl Store {
         self.inspect(Index::memory_bytes)
     }
 
-    /// Sets the memory that the index should stay within. From half of it on, each sweep removes the unreadable records
-    /// of [expendable](Retention::is_expendable) rooms. No readable record is removed, so the caller has to stop
-    /// appending. The limit lasts as that of [`Store::limit_to`] does.
+    /// Sets the bytes of memory that the index should stay within. Once the index exceeds half of `bytes`, each sweep
+    /// removes the records of [expendable](Retention::is_expendable) rooms that are beyond their retention. No readable
+    /// record is removed, so the caller has to stop appending to stay within the limit. The limit lasts until the next
+    /// call, or until the store is reopened after an error.
     pub fn limit_index_to(&self, bytes: u64) {
         if let Some(session) = self.0.current.get() {
             session.disk().limit_index_to(bytes);

@@ -54,7 +54,7 @@ struct Faults {
     /// The next call of this name blocks until the sender is dropped.
     trap: Mutex<Option<(&'static str, mpsc::Receiver<()>)>>,
     syncs: AtomicU64,
-    /// Whether a sync reaches the volume, which then notices a deleted file.
+    /// Whether this test wrapper forwards syncs to the real volume, which then notices a deleted file.
     syncs_files: AtomicBool,
     bytes_read: AtomicU64,
 }

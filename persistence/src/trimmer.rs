@@ -14,7 +14,7 @@ use crate::{Retention, Window, clock, disk::Disk, error::Fault};
 
 /// After a search that freed too little, the next one waits this many times as long as that search took.
 const SEARCH_PAUSE_FACTOR: u32 = 10;
-/// An expendable room is not shortened for the sake of others once it is this small.
+/// A room is never shortened below about this size to free memory for other rooms.
 const SHORTENED_BYTES_MIN: u64 = 64 * 1024;
 
 /// Removes the records that a [`Retention`] excludes from the index.
@@ -61,9 +61,10 @@ impl Trimmer {
         Ok(bytes > 0)
     }
 
-    /// Shortens the largest expendable rooms by about `bytes` together, and returns whether that removed anything.
+    /// Frees about `bytes` by removing the oldest records of the largest rooms that `Retention::is_expendable` selects.
+    /// Returns whether it removed anything.
     ///
-    /// The search walks the whole index. It pauses in a store that has no large room.
+    /// The search walks the whole index, so after it has found no large room, it is skipped for a while.
     pub(crate) fn shorten_largest(
         &mut self,
         disk: &Disk,
@@ -91,7 +92,8 @@ impl Trimmer {
     }
 }
 
-/// Removes the records of expendable rooms that cannot be read any more, to free their part of the index.
+/// Frees index memory by removing the records that are beyond their retention, in the rooms that
+/// `Retention::is_expendable` selects.
 pub(crate) fn shrink_index(disk: &Disk, retention: &dyn Retention, now_ms: u64) -> Result<(), Fault> {
     struct OnlyExpendable<'a>(&'a dyn Retention);
 
@@ -111,7 +113,8 @@ pub(crate) fn shrink_index(disk: &Disk, retention: &dyn Retention, now_ms: u64) 
     })
 }
 
-/// The size to which rooms of these sizes must be shortened to free `bytes`, or the least size that is allowed.
+/// The common size to which the largest of these rooms must be shortened to free `bytes` in total, but at least
+/// `SHORTENED_BYTES_MIN`.
 fn level(mut sizes: Vec<u64>, bytes: u64) -> u64 {
     sizes.sort_unstable_by(|a, b| b.cmp(a));
     let mut sum = 0_u64;

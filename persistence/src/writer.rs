@@ -4,7 +4,7 @@
 //! Invariants:
 //! - The writer never waits for a sync unless the store is completely full. What it has passed to the kernel survives a
 //!   killed process, so a kill loses one commit interval however slow the syncs are.
-//! - A write that a caller awaits is passed to the kernel at once, but synced only with its commit interval.
+//! - A write that a caller awaits is passed to the kernel at once, but synced only at the end of the commit interval.
 //! - A batch is written only when it fits into `max_bytes`. Until then the writer waits for the reclaimer.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
@@ -32,7 +32,7 @@ pub(crate) fn write(session: &Session, commit_interval: Duration) -> Result<(), 
         let bytes = disk.budget().segment_bytes(disk.index()?.segments().totals().bytes).min(BATCH_BYTES as u64);
         let pause = match queue.next_work(session.id(), remaining.is_zero(), bytes)? {
             Work::Write(batch) => write_batch(session, batch, Session::check_free_space).map(|()| None)?,
-            // The next commit interval checks the file system's space again.
+            // Reuse the last check of free disk space to save a system call. The next commit interval checks it again.
             Work::Awaited(batch) => write_batch(session, batch, Session::last_free_space).map(|()| None)?,
             Work::Later => Some(remaining.min(IDLE)),
             Work::Idle => Some(IDLE),
@@ -59,7 +59,7 @@ pub(crate) fn sync(session: &Session) -> Result<(), Fault> {
     }
 }
 
-/// Returns the free bytes of the file system.
+/// A function that returns the free bytes of the file system.
 type FreeSpace = fn(&Session) -> Result<u64, Fault>;
 
 fn write_batch(session: &Session, mut batch: Vec<Write>, free_space: FreeSpace) -> Result<(), Fault> {

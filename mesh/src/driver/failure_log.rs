@@ -1,7 +1,7 @@
 //! Logs failed connections.
 //!
-//! Failures of unauthenticated clients are logged at most once per [`WARNING_INTERVAL`], so they cannot flood the log. So
-//! are those of each peer that has another key, service or release.
+//! Failures of unauthenticated clients are logged at most once per [`WARNING_INTERVAL`], so they cannot flood the log.
+//! The same limit applies to each peer that has another key, service or release.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +43,8 @@ impl FailureLog {
                     tracing::warn!(%addr, "refused a node of another service; give each service its own secret");
                 }
             }
-            // The peer may have closed first, with a reason that names no remedy.
+            // Log the remedy here, because the peer may have closed the connection first, with a reason that names
+            // none.
             (FailureKind::Refused, Direction::Dialled(Target { addr, .. }) | Direction::Accepted(addr))
                 if failure.refusal == Some(RefusalReason::Version) =>
             {

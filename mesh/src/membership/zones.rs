@@ -1,4 +1,5 @@
-//! The zones of the cluster's processes. They follow the members in a roster.
+//! The failure zones of the cluster's processes. In an encoded roster (the member list that nodes exchange), these
+//! entries come after the members.
 //!
 //! ```text
 //! (node u16 | generation u64 | len u8 | zone, empty for none)*

@@ -12,15 +12,15 @@ use super::{FREE, PipeUse, WINDOW};
 
 /// The maximum number of open short-lived pipes from this node to one peer. Most of them carry waiting long-polls.
 const BRIEF: usize = 2_048;
-/// The number of long-lived pipes for which every link has room from the start.
+/// The number of long-lived pipes (byte streams between nodes) for which a new link reserves capacity.
 const LASTING: usize = 1_024;
 /// The maximum number of long-lived pipes to one peer. The application usually reaches its memory limit first.
 const LASTING_MAX: usize = 1 << 18;
-/// The number of pipes for which every link has room from the start.
+/// The number of pipes (byte streams between nodes) of both kinds for which a new link reserves capacity.
 pub(crate) const PIPES: usize = BRIEF + LASTING;
 /// The unacknowledged bytes that all pipes of one [`PipeUse`] may have together, in addition to [`FREE`] bytes each.
 const BUDGET: usize = 1 << 20;
-/// The most bytes that those pipes can have in flight in one direction of a link.
+/// The most bytes that [`PIPES`] open pipes can have in flight in one direction of a link.
 pub(crate) const WORST: usize = 2 * BUDGET + PIPES * FREE;
 
 const _: () = assert!(BUDGET >= 16 * WINDOW, "one pipe is a small part of the budget");
@@ -41,13 +41,14 @@ impl Pipes {
         Pipes { open, budgets: [BUDGET; 2].map(semaphore), lasting: Arc::default() }
     }
 
-    /// How many pipes beyond [`PIPES`] the link needs room for, to keep at least `LASTING / 2` spare long-lived ones.
+    /// How many pipes beyond the initial [`PIPES`] the link must reserve capacity for, so that at least `LASTING / 2`
+    /// more long-lived pipes can be opened.
     pub(crate) fn further(&self) -> usize {
         let open = (Arc::strong_count(&self.lasting) - 1).min(2 * LASTING_MAX);
         (open + LASTING / 2).next_multiple_of(LASTING) - LASTING
     }
 
-    /// Counts a long-lived pipe until the result is dropped.
+    /// Returns a token that counts a long-lived pipe as open until the token is dropped. `None` for a short-lived pipe.
     pub(super) fn count(&self, purpose: PipeUse) -> Option<Arc<()>> {
         (purpose == PipeUse::Lasting).then(|| self.lasting.clone())
     }

@@ -219,16 +219,16 @@ pub enum Output {
         slot: u16,
         /// Identifies this request.
         id: u64,
-        /// How far the writes must have come.
+        /// Whether the writes must only have reached the kernel, or also the disk.
         stage: WriteStage,
     },
 }
 
-/// How far a write has come.
+/// How far a write to the store has progressed towards the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteStage {
-    /// The kernel has it, so it survives a kill of the process.
+    /// The kernel has the write, so it survives a kill of the process.
     Written,
-    /// It also survives a power cut.
+    /// The write is synced to disk, so it also survives a power cut.
     Durable,
 }

@@ -1,6 +1,7 @@
-//! Bounds the memory of the rooms' caches and of their records, and measures that of deduplication.
+//! Bounds the memory of the rooms' message caches and of their in-memory state (*records*), and measures the memory
+//! used for deduplication.
 //!
-//! Invariant: the frames of an evicted cache or record remain in the store, and readable.
+//! Invariant: a room's frames remain readable in the store after its cache or its record is evicted.
 
 use super::{
     Slots,
@@ -20,12 +21,12 @@ impl Slots {
         (before, after)
     }
 
-    /// Evicts the records of the rooms that have been quiet longest, until those that
-    /// [`Retention::is_evictable`](super::Retention::is_evictable) selects take about `bytes_max`. Returns their size
-    /// before and afterwards. It visits every room.
+    /// Evicts the in-memory state of the rooms that have been quiet longest, until the rooms that
+    /// [`Retention::is_evictable`](super::Retention::is_evictable) selects take about `bytes_max`. Returns the bytes
+    /// that these rooms take before and afterwards. It visits every room.
     ///
-    /// A node that also holds copies uses only half of that for the slots that it owns, and its replicas evict the same
-    /// rooms. So the copies reach the limit only if their owners have more memory.
+    /// A node that also holds copies of other nodes' slots limits its own slots to half of `bytes_max`. Replicas evict
+    /// the same rooms as their owner, so the copies reach `bytes_max` only if their owners have more memory.
     pub fn trim_rooms(&mut self, bytes_max: usize) -> (usize, usize) {
         let (limits, copies) = (&self.cx.config.limits, Vec::from_iter(self.terms.copies_mut()));
         let owned_max = if copies.is_empty() { bytes_max } else { bytes_max / 2 };
@@ -37,13 +38,15 @@ impl Slots {
         (owned.0 + copied.0, owned.1 + copied.1)
     }
 
-    /// The memory with which the slots recognize repeated publishes. It shrinks only with time.
+    /// The bytes of memory that this shard's slots use to detect duplicate publishes. Memory pressure frees none of
+    /// them.
     pub fn deduplication_bytes(&mut self) -> usize {
         let logs = self.slots.logs_mut().chain(self.terms.copies_mut());
         logs.map(|log| log.ids.memory() + log.origins.memory()).sum()
     }
 
-    /// Lets the replicas of the selected slots drop the rooms that this node has evicted.
+    /// Notifies the in-sync replica of each selected slot that this node has evicted rooms, so that the replica drops
+    /// them too.
     pub(super) fn report_evictions(&mut self, selects: impl Fn(u16) -> bool) {
         for (&slot, state) in self.terms.iter().filter(|(number, _)| selects(**number)) {
             if let Some(replica) = state.term.triple.replica
@@ -69,8 +72,8 @@ impl Slots {
     }
 }
 
-/// If the evictable records take more than `bytes_max`, reduces them to three quarters of that, so that evictions and
-/// their reports are rare. Returns their size before and afterwards.
+/// If the evictable rooms of `logs` take more than `bytes_max` of memory, evicts the longest-quiet ones down to three
+/// quarters of `bytes_max`, so that evictions are rare. Returns the bytes before and afterwards.
 fn evict_oldest(logs: Vec<&mut SlotLog>, bytes_max: usize, limits: &Limits) -> (usize, usize) {
     let evictable = || logs.iter().flat_map(|log| log.evictable(limits));
     let before: usize = evictable().map(|(_, bytes)| bytes).sum();

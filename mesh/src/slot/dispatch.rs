@@ -102,7 +102,7 @@ impl Slots {
     }
 
     /// Counts any bytes from a peer as a heartbeat, because its real heartbeats may be queued behind a large frame.
-    /// `last_received` returns when the last ones arrived. Call this before [`Slots::handle_timeout`].
+    /// `last_received` returns when a peer's bytes last arrived. Call this before [`Slots::handle_timeout`].
     pub fn update_traffic(&mut self, last_received: impl Fn(NodeId) -> Option<Instant>) {
         self.cx.liveness.note_traffic(last_received);
     }

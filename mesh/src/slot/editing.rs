@@ -35,7 +35,8 @@ impl Slots {
         self.publish_frame(record, request_id, true, now, now_ms);
     }
 
-    /// On the owner: refuses a restore that would crowd out new messages.
+    /// On the slot's owner: refuses to begin a batch of messages restored from a backup while the store has no capacity
+    /// for background writes, so that the restore does not crowd out new messages.
     pub(super) fn admits_rewrite(&self, frame: &Frame) -> Result<(), Refusal> {
         let begins_batch = frame.is_restored() && frame.n == 0 && frame.origin.shard != MERGED;
         if begins_batch && self.cx.stores.backfill_window() == 0 { Err(RETRY_SOON) } else { Ok(()) }

@@ -117,13 +117,15 @@ impl Slots {
         }
     }
 
-    /// On the owner: reads history for another node. The newest page comes from memory, if that holds it.
+    /// On the slot's owner: reads a room's history for another node. A request for the newest page is served from the
+    /// room's cache if the cache holds that page.
     pub(super) fn read_for_peer(&mut self, request: u64, room: RoomKey, range: Range) {
         self.open(room.slot());
         let Some(room_state) = self.slots.log(room.slot()).map(|slot_log| slot_log.room_state(&room)) else {
             return Requester::Peer(request).refuse(&mut self.cx.outputs);
         };
-        // A range with a position may need the store to check that position.
+        // Only a range without bounds may be served from memory, because checking a client's position may need the
+        // store.
         let is_newest_page = range.newest && (range.after, range.upto) == (0, u64::MAX);
         let pending = PendingRead::new(room, Requester::Peer(request), range, Some(room_state));
         let view = self.slots.room_view(&pending.room).filter(|_| is_newest_page);

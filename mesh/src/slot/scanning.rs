@@ -22,7 +22,8 @@ use crate::{
     wire::{message::Frame, request::Request},
 };
 
-/// Starts a scan in the body of a `Request::Copy`. No backfill request starts like this.
+/// The first bytes of a `Request::Copy` body that requests a scan for a backup. Backfill uses the same request type,
+/// but its bodies never start with these bytes.
 const PREFIX: [u8; 21] = [u8::MAX; 21];
 
 /// A request for one page of a slot.

@@ -150,7 +150,8 @@ impl Terms {
         &mut self.active
     }
 
-    /// Whether a slot is not at rest, or the owners of the presence lists have to be checked.
+    /// Whether periodic ticks are needed: some slot still needs its election checks, or the owners of the presence
+    /// lists have to be checked.
     pub(crate) fn needs_ticks(&self) -> bool {
         self.owners_changed || self.owners_unsettled || !self.active.are_all_at_rest()
     }

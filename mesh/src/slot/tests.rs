@@ -366,7 +366,8 @@ impl World {
                     let (requester, read) = self.requests.remove(&request).unwrap();
                     self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), self.now_ms);
                 }
-                // Every write is durable at once, and no node restarts from its markers.
+                // In these tests every write is durable at once. `Mark` is ignored, because no node restarts from
+                // stored state.
                 Output::Confirm { slot, id, .. } => at.slots.handle_confirmed(slot, id, true),
                 Output::Mark { .. } => {}
                 output @ (Output::Deliver { .. }

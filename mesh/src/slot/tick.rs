@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - All timers share one deadline (`poll_timeout`).
-//! - While no slot has work and all peers are responsive, a shard ticks only for its heartbeats. Two shards are enough
-//!   for those, so the others *sleep*: they tick only with their sweep, and before an input.
+//! - While no slot has work and all peers are responsive, a shard ticks only to send heartbeats. Two shards are enough
+//!   to send them, so the other shards *sleep*: they tick only with their sweep, and before an input.
 //! - Ticks and retries visit only the slots with pending work. The sweep visits one sixteenth of the slots per second.
 
 use std::time::Instant;
@@ -30,17 +30,19 @@ impl Slots {
         [timers, self.presence.poll_timeout(), self.cx.pace.poll_timeout()].into_iter().flatten().min()
     }
 
-    /// From this time on, `handle_timeout` must be called before the next input. `None` unless the shard sleeps.
+    /// If this idle shard is skipping its periodic ticks, the time after which the driver must call `handle_timeout`
+    /// before it passes any input. Otherwise `None`.
     pub fn skipped_tick(&self) -> Option<Instant> {
         self.cx.timers.skipped_tick()
     }
 
-    /// Whether the sleeping shards must get an input after each `handle_timeout` of this one, as a peer may be failing.
+    /// Whether the driver must wake the idle shards, which skip their ticks, after each `handle_timeout` of this shard.
+    /// They have to tick while a peer may be failing.
     pub fn wakes_other_shards(&self) -> bool {
         self.cx.config.shard <= 1 && self.cx.timers.is_alert()
     }
 
-    /// Whether a tick would do more than send heartbeats, although the peers are responsive.
+    /// Whether this shard has work for its periodic tick besides sending heartbeats, even if all peers are responsive.
     fn needs_ticks(&self) -> bool {
         self.terms.needs_ticks()
             || self.reads.needs_ticks()

@@ -49,7 +49,8 @@ pub(crate) struct Hello {
     pub(crate) observed: SocketAddr,
     /// The sender's identity.
     pub(crate) identity: Identity,
-    /// Present if the sender refuses the nodes of other services.
+    /// A summary of the sender's seed list, from which the receiver decides whether both belong to the same deployment.
+    /// Present only if the sender has `Config::refuses_other_services` set.
     pub(crate) seeds: Option<SeedSummary>,
 }
 

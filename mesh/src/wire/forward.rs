@@ -67,8 +67,8 @@ impl<'a> CompressedUpgrade<'a> {
     }
 }
 
-/// The head of a pipe for a WebSocket whose request has neither `User-Agent` nor `Sec-WebSocket-Extensions`. It takes
-/// the place of an [`Errand`] with [`What::Upgrade`].
+/// The first message (head) on a stream that forwards a WebSocket upgrade to the session's node, if the client's
+/// request has neither `User-Agent` nor `Sec-WebSocket-Extensions`. It replaces an [`Errand`] with [`What::Upgrade`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct BareUpgrade<'a> {
     /// The client's Engine.IO session id, which is a secret.
@@ -76,22 +76,22 @@ pub struct BareUpgrade<'a> {
 }
 
 impl<'a> BareUpgrade<'a> {
-    /// The first byte of the head. No [`What`] may be encoded as it.
+    /// The first byte of this message. It must differ from every encoded [`What`], with which an `Errand` begins.
     const TAG: u8 = 0x50;
 
-    /// Encodes the head.
+    /// Encodes this message as the first bytes of a pipe.
     pub fn encode(&self) -> Bytes {
         encode_tagged(Self::TAG, self.sid)
     }
 
-    /// Decodes a head. Returns `None` if it is of another kind, or malformed.
+    /// Decodes the first bytes of a pipe. Returns `None` if they are another kind of message, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<BareUpgrade<'a>> {
         decode_tagged(Self::TAG, bytes).map(|sid| BareUpgrade { sid })
     }
 }
 
-/// The head of a pipe on which the node that has received an upgrade requests the session itself. The application
-/// defines what follows.
+/// The first message (head) on a stream with which the node that received a client's WebSocket upgrade requests that
+/// the session move to it. The crate's user defines the messages that follow.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MoveRequest<'a> {
     /// The client's Engine.IO session id, which is a secret.
@@ -99,26 +99,26 @@ pub struct MoveRequest<'a> {
 }
 
 impl<'a> MoveRequest<'a> {
-    /// The first byte of the head. No [`What`] may be encoded as it.
+    /// The first byte of this message. It must differ from every encoded [`What`], with which an `Errand` begins.
     const TAG: u8 = 0x41;
 
-    /// Encodes the head.
+    /// Encodes this message as the first bytes of a pipe.
     pub fn encode(&self) -> Bytes {
         encode_tagged(Self::TAG, self.sid)
     }
 
-    /// Decodes a head. Returns `None` if it is of another kind, or malformed.
+    /// Decodes the first bytes of a pipe. Returns `None` if they are another kind of message, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<MoveRequest<'a>> {
         decode_tagged(Self::TAG, bytes).map(|sid| MoveRequest { sid })
     }
 }
 
-/// Encodes a head that is not an [`Errand`]: its tag, and then its fields.
+/// Encodes a pipe's first message, other than an [`Errand`], as a tag byte followed by its fields.
 fn encode_tagged(tag: u8, fields: impl Encode) -> Bytes {
     bincode::encode_to_vec((tag, fields), config()).unwrap_or_default().into()
 }
 
-/// Decodes the fields of a head with this tag.
+/// Decodes the fields of a pipe's first message. `None` if it does not start with `tag`, or is malformed.
 fn decode_tagged<'a, T: BorrowDecode<'a, ()>>(tag: u8, bytes: &'a [u8]) -> Option<T> {
     decode_whole(bytes.strip_prefix(&[tag])?).ok()
 }

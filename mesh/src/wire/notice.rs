@@ -25,7 +25,8 @@ pub(crate) enum Notice {
     Progress,
     /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
-    /// Sent with `Store`, for nodes of 0.7.0. Without it, they refuse edits and backups, and delete by tombstone.
+    /// Announces that the sender supports removing stored messages. It accompanies `Store` for the sake of 0.7.0 nodes,
+    /// which otherwise refuse edits and backups, and delete history by tombstone.
     AppliesRemovals,
     /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
     Edited { slot: u16, room: u64 },

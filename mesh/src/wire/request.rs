@@ -68,7 +68,7 @@ pub enum Request<'a> {
         /// The requesting node's state of the set.
         said: &'a [u8],
     },
-    /// The node's load. The reply is `Load`.
+    /// Requests the receiving node's load. The reply is `Load`.
     Load,
 }
 

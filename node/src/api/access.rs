@@ -53,7 +53,7 @@ pub(crate) struct Keys {
 pub(super) struct CallerRole(Option<Role>);
 
 impl Keys {
-    /// Reads the keys from their files. The list may be empty. `held` are the keys that exist only in memory.
+    /// Reads the API keys from `files`, which may be empty. `held` are further keys that exist only in memory.
     ///
     /// # Errors
     /// A message that names the unusable file and the reason.

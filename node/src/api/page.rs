@@ -35,8 +35,8 @@ const FILES: &[(&str, &str, &str)] = &[
     own!("table.js", SCRIPT),
 ];
 
-/// Serves the console. The HTML shows whether `starling start` runs the node, because the console needs that also
-/// without a key, or after the node has stopped.
+/// Serves the web console. The HTML itself states whether `starling start` runs the node, because the console needs
+/// that fact even when it cannot call the API: without a key, or after the node has stopped.
 async fn page(State(state): State<Shared>) -> Html<String> {
     let page = include_str!("../../assets/console/index.html");
     let has_application = state.context.settings().config.has_application();

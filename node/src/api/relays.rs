@@ -31,7 +31,7 @@ pub(crate) struct RelayReport {
     differing_properties: BTreeSet<String>,
 }
 
-/// This node's reply to a request of [`KIND`].
+/// This node's reply to a peer's request for its `RelayReport`, as JSON.
 pub(crate) fn reply(node: &NodeState) -> Vec<u8> {
     json(&RelayReport::of_node(node))
 }
@@ -58,13 +58,14 @@ impl RelayReport {
         }
     }
 
-    /// The relayed share, and then each cause with its remedy, the most frequent first. Empty if nothing is relayed.
+    /// Lines of text for the operator: the share of WebSockets that are relayed between nodes, and then each cause with
+    /// its remedy, the most frequent first. Empty if nothing is relayed.
     pub(crate) fn lines(&self) -> Vec<String> {
         let relayed: u64 = self.relayed.values().sum();
         if relayed == 0 {
             return Vec::new();
         }
-        // A relay begins before its session counts as a WebSocket.
+        // `relayed` can exceed the total, because a relay begins before its session counts as a WebSocket.
         let all = self.websockets.max(relayed);
         let mut causes: Vec<_> = self.relayed.iter().map(|(cause, count)| (*count, RelayCause::parse(cause))).collect();
         causes.sort_by_key(|(count, _)| std::cmp::Reverse(*count));

@@ -34,9 +34,10 @@ use crate::{
     metrics::{Label as _, ProblemKind},
 };
 
-/// How long a scrape waits for the peers. If they take longer, the next scrape has the result.
+/// How long a metrics scrape waits for the peers' status. If they take longer, the next scrape shows the result.
 const SCRAPE_WAIT: Duration = Duration::from_millis(100);
-/// Scrapes need no key, so they cause requests to the peers at most this often.
+/// The minimum interval between the status requests to peers that metrics scrapes cause, because scrapes are
+/// unauthenticated.
 const SCRAPE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The problems of a cluster, and the reports from which they follow.
@@ -59,7 +60,7 @@ impl StatusReport {
         StatusReport { healthy, problems, cluster: facts.cluster, workers: facts.workers }
     }
 
-    /// The sentences of the failures.
+    /// The texts of the problems that are failures, not warnings.
     pub(crate) fn failures(&self) -> Vec<String> {
         self.problems.iter().filter(|it| it.is_failure()).map(|it| it.text.clone()).collect()
     }
@@ -81,7 +82,7 @@ async fn collect(state: &State) -> Facts {
     Facts { own: NodeFacts::of(node), peers, cluster, workers }
 }
 
-/// Keeps `starling_problems` current.
+/// Updates the metric `starling_problems` when it is scraped. The semaphore allows one update at a time.
 #[derive(Clone)]
 pub(super) struct ProblemSampler(Arc<Semaphore>);
 

@@ -31,14 +31,15 @@ enum PeerRequest {
         total: bool,
     },
     Activity(Steps),
-    /// The peer's copies of the traffic of all other runs.
+    /// Requests the traffic statistics that the peer has stored for other node processes, apart from those in `except`.
     Copies {
         steps: Steps,
         except: Vec<Run>,
     },
     /// Which of these event names the peer's clients have chosen.
     FromClients(Vec<String>),
-    /// The sender's clients and traffic, which the peer keeps in order to report them after the sender has left.
+    /// The sending node's client count and traffic, which the receiver keeps so that it can report them after the
+    /// sender has left.
     Clients(sharing::Update),
 }
 

@@ -39,7 +39,8 @@ const DISCONNECT_PAUSE_MAX: Duration = Duration::from_millis(100);
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
-/// Replaces `DRAIN_GRACE` and `LAST_INPUT_MAX` for an instance without a volume.
+/// The extra time after the drain window for an instance without a persistent volume, which may be killed within
+/// seconds. It replaces `DRAIN_GRACE` and `LAST_INPUT_MAX`.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling start`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
@@ -52,7 +53,8 @@ const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
 /// The same for requests to `server.upstream`. An event stream always takes this long.
 const UPSTREAM_REQUESTS_MAX: Duration = Duration::from_secs(5);
-/// The least time that those requests get after the application of `starling start` has stopped.
+/// The minimum time that requests forwarded to the application get to finish after the application has stopped, under
+/// `starling start`.
 const LAST_PAGES_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for the store's queue to empty before closing the store. Closing has a timeout of its own.
 const STORE_MAX: Duration = Duration::from_secs(5);
@@ -84,8 +86,8 @@ pub(super) async fn leave(context: &Arc<Context>, application: &Supervisor) -> a
     .await
 }
 
-/// Steps 3 and 4 under `starling start`. The client port closes as soon as neither a polling session nor the
-/// application needs it, and the application's responses continue while it stops.
+/// Under `starling start`, closes the connections and finishes the forwarded requests. The client port closes as soon
+/// as neither a polling session nor the application needs it. The application's HTTP responses continue while it stops.
 async fn close_with_application(context: &Arc<Context>, application: &Supervisor) {
     let sessions_ended = CancellationToken::new();
     #[expect(clippy::disallowed_methods, reason = "it outlasts the drain, and ends with the application's server")]

@@ -1,10 +1,11 @@
 //! Closes the client port in a shutdown under `starling start`, when the application serves no more pages.
 //!
-//! A proxy repeats a refused request elsewhere, and turns an accepted one without a response into an error page.
+//! The timing matters because a proxy retries a refused request elsewhere, but shows an error page for a request that
+//! was accepted and got no response.
 //!
 //! Invariants:
 //! - The port stays open while a process that handles its stop signal still listens, as the port of a stock server does.
-//! - It closes before any other process gets its signal, so that the responses of that process can finish.
+//! - The port closes before a process without such a signal handler gets its signal, so that its responses can finish.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -13,10 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{platform, shard::context::Context, worker::profile::Profile};
 
-/// Short, because a request between the close of the application's server and the next check gets no response.
+/// How often to check whether the application's HTTP server still listens. It is short, because a request that arrives
+/// between that server's close and the next check gets no response.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Closes the client port once `sessions_ended` is cancelled and no process of the application listens for pages.
+/// Closes the client port once `sessions_ended` is cancelled and no process of the application listens for HTTP
+/// requests.
 pub(super) async fn close_port(context: Arc<Context>, sessions_ended: CancellationToken) {
     sessions_ended.cancelled().await;
     while page_servers(&context).any(is_listening) {
@@ -25,7 +28,7 @@ pub(super) async fn close_port(context: Arc<Context>, sessions_ended: Cancellati
     context.shutdown.port_closed().cancel();
 }
 
-/// The private addresses of the processes that may serve pages after their signal.
+/// The private HTTP addresses of the application's processes that may keep serving requests after their stop signal.
 fn page_servers(context: &Context) -> impl Iterator<Item = SocketAddr> {
     let mut links = context.workers.links();
     links.retain(|link| link.serves_pages() && link.read_profile(Profile::serves_after_signal) == Some(true));

@@ -62,8 +62,9 @@ use crate::{
     worker::emitted,
 };
 
-/// A node of 0.7.0 sends each peer this request. After any other reply than [`ID_FORMS_REPLY`], it stores session ids
-/// unhashed or mints socket ids that begin with its number.
+/// A request that a node of 0.7.0 sends to each peer to learn which id formats the peer supports. After any reply other
+/// than [`ID_FORMS_REPLY`], the old node stores session ids unhashed or creates socket ids that begin with its node
+/// number.
 const ID_FORMS_KIND: &str = "hashed-session-ids";
 const ID_FORMS_REPLY: &[u8] = &[1];
 
@@ -127,7 +128,7 @@ impl Peers {
     }
 
     fn frame(&self, from: mesh::NodeId, frame: Bytes) {
-        // A heartbeat need not wake the shards. At each tick they read when the lanes last received bytes.
+        // Drop a heartbeat instead of waking the shards: at each tick they look up when each peer's bytes last arrived.
         if is_heartbeat(&frame) {
             return;
         }

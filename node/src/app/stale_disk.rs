@@ -1,8 +1,9 @@
-//! Finds out from the peers whether an instance's disk may have missed an erasure, and records which peers run.
+//! Finds out from the peers whether stored events were erased while this instance was down, and records which peers
+//! run. Until that is known, the instance *withholds* its old events: clients cannot read them.
 //!
 //! Invariants:
 //! - An instance with history queries its peers before it serves, so a restart in a running cluster withholds nothing.
-//! - Each change of a node's knowledge is sent to all its peers.
+//! - Each change of what a node knows about missed erasures is sent to all its peers.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -29,16 +30,20 @@ use crate::{
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a starting instance that may have missed an erasure waits for the links to its known peers.
+/// How long a starting instance waits for the links to its known peers, if history may have been erased while it was
+/// down.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 const LINK_POLL: Duration = Duration::from_millis(20);
-/// How long a serving instance still withholds its old events, while its slots merge with those that have the erasures.
+/// How long an instance keeps hiding its old events from clients after it has met peers that know all erasures. Its
+/// slots merge with theirs in this time.
 const MERGE_WAIT: Duration = Duration::from_secs(5);
 
-/// The [`Knowledge`] that each peer has been sent, by its number and generation.
+/// What this node has last sent to each peer about missed erasures of history, keyed by the peer's number and
+/// generation.
 type Informed = HashMap<(NodeId, u64), Knowledge>;
 
-/// Decides what the instance withholds when it begins to serve.
+/// Before the instance serves, queries its peers and decides whether to hide its old events from clients, because they
+/// may have been erased while it was down.
 pub(super) async fn check(node: &NodeState) {
     if !node.settings().config.has_application() || !node.settings().config.has_history() {
         return;
@@ -56,7 +61,8 @@ pub(super) async fn check(node: &NodeState) {
     }
 }
 
-/// Informs the peers, keeps the record current, and shows the old events once no erasure can be missing. Never returns.
+/// Keeps exchanging information about missed erasures with the peers, and keeps the saved list of running peers
+/// current. Makes the hidden old events readable once no erasure can be missing. Never returns.
 pub(super) async fn watch(node: &NodeState) {
     if !node.settings().config.has_application() {
         return pending().await;
@@ -67,7 +73,8 @@ pub(super) async fn watch(node: &NodeState) {
             () = next_tick(IDLE_TICK), if node.withheld.is_needed() => {}
             () = node.withheld.requested() => {}
         }
-        // A node that has left sees no peers, so the shutdown makes the last record.
+        // Do not save the list of running peers during a drain, because a node that has left sees none. The shutdown
+        // code saves the final list.
         if !node.health.is(Condition::Draining) {
             record(node);
         }
@@ -83,20 +90,22 @@ pub(super) async fn watch(node: &NodeState) {
     pending::<()>().await;
 }
 
-/// Records the peers that may keep running after this process has ended. This blocks if they have changed.
+/// Saves the list of peers that may keep running, and so may erase history, after this process has ended. This blocks
+/// on the disk if the list has changed.
 pub(super) fn record(node: &NodeState) {
     let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return node.withheld.save(BTreeSet::new()) };
     let mut running: BTreeSet<u16> = running_peers(&view, node.node).map(|member| member.node.0).collect();
     let is_silent = |member: &&Member| member.state == MemberState::Down && !member.left;
     let silent = Vec::from_iter(view.outside.iter().filter(is_silent).map(|member| member.node.0));
-    // If most nodes are silent, this one is probably cut off from them.
+    // If most nodes are silent, this node is probably the one that is cut off, so count them as running.
     if silent.len() > running.len() + 1 {
         running.extend(silent);
     }
     node.withheld.save(running);
 }
 
-/// Exchanges knowledge with each peer that may lack some. Returns whether all of those have replied.
+/// Exchanges information about missed erasures with each running peer that has not been sent the current state. Returns
+/// whether all these peers have replied.
 async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
     let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return true };
     let peers = Vec::from_iter(running_peers(&view, node.node).map(|member| (member.node, member.generation)));
@@ -108,7 +117,8 @@ async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
     for (peer, reply) in due.into_iter().zip(replies) {
         match reply {
             Ok(knowledge) => node.withheld.merge(knowledge),
-            // A node of 0.7.0 does not track missed erasures, and shows its events anyway.
+            // A node of 0.7.0 refuses this request. It shows its old events regardless of missed erasures, so stop
+            // hiding them here too.
             Err(RequestError::Refused) => node.withheld.dismiss_doubt(),
             Err(_) => continue,
         }

@@ -1,5 +1,5 @@
-//! `starling bootstrap`: makes a node that waits for its peers serve without them, and show the old events that it
-//! withholds.
+//! `starling bootstrap`: makes a node that waits for its peers serve without them. The node also stops hiding the old
+//! events that those peers might have erased.
 
 use super::{
     Exit,

@@ -27,9 +27,10 @@ use crate::{
 };
 
 const WORKERS: &str = "2";
-/// So much of the application's output is shown if it does not start.
+/// How many bytes from the end of the application's output are shown if the application does not start.
 const TAIL_BYTES: u64 = 4_096;
-/// So much of it is searched for the warnings of the worker package, and so many of those are shown.
+/// How many bytes of the application's output are searched for the worker package's warnings, and how many warnings are
+/// shown.
 const SEARCHED_BYTES: u64 = 16 << 20;
 const WARNINGS_MAX: usize = 10;
 
@@ -94,7 +95,8 @@ pub(super) fn run(
     }
 }
 
-/// Creates the file for the application's output, which may have secrets.
+/// Creates a temporary file for the application's output. Only its owner can read it, because the output may contain
+/// secrets.
 fn create_output() -> anyhow::Result<(PathBuf, Arc<File>)> {
     let path = env::temp_dir().join(format!("starling-check-{:08x}.log", getrandom::u32()?));
     let file = File::options().append(true).create_new(true).mode(0o600).open(&path);
@@ -117,13 +119,15 @@ fn tail(path: &Path, length: u64) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The assignments of the variables that have set a key. No key holds a secret.
+/// The `NAME=value` assignments, for a shell, of the environment variables that have set a configuration key. They are
+/// safe to print, because no key holds a secret.
 fn variables(config: &NodeConfig) -> String {
     let used = config.sources.environment.iter().filter(|(name, _)| variable_meant_by(name).as_ref() == Some(name));
     used.map(|(name, value)| format!("{name}={} ", quote(&value.into()))).collect()
 }
 
-/// The line for a shell that starts what was checked. `words` follow `check`, and end with `command`.
+/// The `starling start` command line that runs what `starling check` has just tested. `words` are the arguments after
+/// `check`, and end with the application's `command`.
 fn start_command(words: &[OsString], command: &[OsString]) -> String {
     let flags = words[..words.len().saturating_sub(command.len())].iter();
     let mut flags = Vec::from_iter(flags.filter(|word| *word != "--reload" && *word != "--").map(quote));

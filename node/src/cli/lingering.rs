@@ -1,4 +1,4 @@
-//! What `starling reload` does about lingering processes: it lists them, or stops them with `--finish`.
+//! Lists the old processes that still serve their clients after a `starling reload`, or stops them with `--finish`.
 
 use std::{thread::sleep, time::Duration};
 
@@ -14,7 +14,8 @@ use crate::api::reload::LingeringWorkers;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn fetch(node: &AdminArgs) -> LingeringWorkers {
-    // A node of 0.7.0 has no such call, and an instance that has lingered after SIGTERM exits.
+    // Treat an error as an empty list: a node of 0.7.0 lacks this endpoint, and an instance that got SIGTERM may have
+    // exited.
     admin_client::get(node, "/api/lingering").unwrap_or_default()
 }
 
@@ -26,7 +27,7 @@ pub(super) fn print(node: &AdminArgs) {
     }
 }
 
-/// Completes when the processes have ended.
+/// Stops the old processes that still serve their clients, and waits until they have ended.
 pub(super) fn finish(node: &AdminArgs) -> Result<Exit, AdminError> {
     let stopped: LingeringWorkers = admin_client::post(node, "/api/lingering/finish", &json!({}))?;
     while fetch(node).workers.keys().any(|id| stopped.workers.contains_key(id)) {

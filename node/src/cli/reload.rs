@@ -45,7 +45,7 @@ pub(super) struct LingerArgs {
     finish: bool,
 }
 
-/// Returns seconds.
+/// Parses the duration of `--linger` into seconds, rounded up.
 fn parse_limit(text: &str) -> Result<u64, &'static str> {
     let limit = humantime::parse_duration(text).ok().filter(|limit| *limit <= Drain::LINGER_MAX);
     let limit = limit.ok_or("needs a duration with a unit, such as 2h, of at most a week")?;

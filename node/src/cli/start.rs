@@ -1,6 +1,6 @@
 //! `starling start`: a node in worker mode that also runs the application (`app::supervisor`).
 //!
-//! Invariant: its defaults change nothing about the application that the operator has not requested.
+//! Invariant: the command's defaults change the application's behaviour only where the operator has requested it.
 
 mod store;
 mod stray_value;

@@ -47,7 +47,7 @@ pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
 /// Fetches the problems of the cluster, with its nodes and workers.
 pub(super) fn fetch(node: &AdminArgs) -> Result<StatusReport, AdminError> {
     match admin_client::get(node, "/api/status") {
-        // During an upgrade, this command meets nodes of 0.7.0.
+        // A node of 0.7.0 lacks `/api/status`, so build the report from its other endpoints.
         Err(AdminError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
             let readiness = serde_json::from_slice(&admin_client::get_without_key(node.address()?, "/readyz")?.body)?;
             let cluster = admin_client::get(node, "/api/cluster")?;
@@ -57,7 +57,7 @@ pub(super) fn fetch(node: &AdminArgs) -> Result<StatusReport, AdminError> {
     }
 }
 
-/// A problem's sentence for a terminal, with its age if it has one.
+/// Formats a problem's text for a terminal, followed by how long ago it happened if that is known.
 pub(super) fn describe(Problem { text, time, .. }: &Problem) -> String {
     let age = time.map(|time| format!(" ({} s ago)", clock::wall_ms().saturating_sub(time) / 1_000));
     format!("{}{}", printable(text), age.unwrap_or_default())

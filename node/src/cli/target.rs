@@ -56,7 +56,7 @@ impl std::fmt::Debug for Endpoint {
 
 pub(super) struct Target {
     admin: String,
-    /// `None` for a node on another machine.
+    /// The local application that this command addresses. `None` for a node on another machine.
     application: Option<Application>,
     /// The link that leads to its new release.
     moved_link: Option<PathBuf>,

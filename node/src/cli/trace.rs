@@ -89,7 +89,8 @@ pub(super) fn run(arguments: &TraceArgs) -> Result<Exit, AdminError> {
     Ok(Exit::Unreachable)
 }
 
-/// States a period that was given as a time, because the operator may have meant a local one.
+/// A heading that shows the searched period in UTC, because the operator may have meant local time. `None` if no bound
+/// was given as a time.
 fn heading(moments: [Option<Moment>; 3]) -> Option<String> {
     moments.iter().flatten().find(|moment| !matches!(moment, Moment::Age(_)))?;
     let period = Period::new(moments, clock::wall_ms()).ok()?;
@@ -106,7 +107,7 @@ fn print(line: &str) -> io::Result<()> {
     writeln!(io::stdout().lock(), "{line}")
 }
 
-/// `hint` is printed if nothing matches.
+/// Prints the entries of a trace search, or `hint` if nothing matches.
 fn print_past(node: &AdminArgs, report: &TraceReport, hint: &str) -> Exit {
     // A closed output, as with `head`, is no error.
     let _ = if node.json {

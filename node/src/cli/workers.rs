@@ -57,7 +57,7 @@ impl Summary {
         self.instances.iter().find_map(|instance| instance.application.stock_because.as_deref())
     }
 
-    /// `None` outside worker mode.
+    /// Summarizes the workers in a status report. `None` outside worker mode.
     pub(super) fn of(StatusReport { workers: report, problems, .. }: &StatusReport) -> Option<Summary> {
         let nodes = || report.nodes.iter();
         let unserved = problems.iter().filter(|problem| problem.is(ProblemKind::NoWorker));

@@ -9,7 +9,7 @@ use super::{read_key_file, value::choice};
 pub struct Admin {
     /// Keys of the HTTP API. Without any, `serve` has the API on loopback only, with full access for every caller.
     pub keys: Vec<ApiKey>,
-    /// Whether `starling start` does the same, instead of generating keys.
+    /// Whether `starling start` also serves the API on loopback without keys, instead of generating keys.
     pub open: bool,
     /// Whether the client port serves the Socket.IO Admin UI namespace to holders of these keys.
     pub ui: bool,
@@ -37,9 +37,9 @@ choice! {
         Read = "read",
         /// Also allows publishing and emitting to clients.
         Publish = "publish",
-        /// Also allows changing room membership and history, operating the cluster, and a worker's link.
+        /// Also allows changing room membership and history, operating the cluster, and connecting as a worker.
         Admin = "admin",
-        /// Allows a worker's link, and nothing else.
+        /// Allows connecting as a worker, and nothing else.
         Worker = "worker"
     }
 }
@@ -50,7 +50,8 @@ impl Role {
         self == other || matches!((self, other), (Role::Admin, _) | (Role::Publish, Role::Read))
     }
 
-    /// The role of a key that is listed several times. Any role of the HTTP API wins over that of a worker.
+    /// The effective role of a key that is listed with several `roles`: the most privileged. Any role of the HTTP API
+    /// wins over `Worker`.
     pub(crate) fn highest(roles: impl Iterator<Item = Role>) -> Option<Role> {
         roles.max_by_key(|role| (role.includes(Role::Read), *role as u8))
     }

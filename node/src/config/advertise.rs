@@ -16,7 +16,7 @@ use super::{
 pub(crate) struct Advertise {
     with_port: Option<SocketAddr>,
     bare: Option<IpAddr>,
-    /// The port of `bare`. Loading sets it after it has read all keys.
+    /// The port to use if the configured address has none. It is set after all keys have been read.
     mesh_port: u16,
 }
 
@@ -25,7 +25,8 @@ impl Advertise {
         Advertise { mesh_port, ..self }
     }
 
-    /// The likelier reading.
+    /// The advertised address. If the configured text is ambiguous, as with IPv6 without brackets, this is the likelier
+    /// meaning.
     pub(crate) fn address(self) -> Option<SocketAddr> {
         self.readings().next()
     }

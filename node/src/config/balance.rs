@@ -3,14 +3,15 @@
 use super::value::choice;
 
 choice! {
-    /// `cluster.balance`
+    /// `cluster.balance`: when the cluster moves connections between nodes automatically.
     pub(crate) Balancing {
         /// Only `starling rebalance` moves connections.
         Never = "never",
-        /// Where the clients of a stock server would leave too: at a backlog that grows beyond their ping timeout.
-        /// Just after the cluster has grown, also at a lasting wait of a second.
+        /// Rebalance when a worker's queueing delay grows beyond the clients' ping timeout, at which a stock server
+        /// would lose them too. Just after the cluster has grown, also when the delay stays at a second or more.
         Backlog = "backlog",
-        /// Also at any lasting wait of a second, and when new nodes have left the connections uneven.
+        /// Like `Backlog`, and also whenever a worker's queueing delay stays at a second or more, or new nodes have
+        /// left the connections uneven.
         Even = "even"
     }
 }

@@ -44,8 +44,9 @@ pub struct Redis {
 }
 
 impl NodeConfig {
-    /// Whether the bridge has only plain channels. The Socket.IO channels of their Redis may belong to another service,
-    /// so they are bridged only if a key that concerns them is set.
+    /// Whether the Redis bridge carries only channels of plain JSON messages. The Socket.IO adapter channels on the
+    /// same Redis may belong to another service, so with plain channels they are bridged only if a key that concerns
+    /// them is set.
     pub(crate) fn has_plain_feed(&self) -> bool {
         let is_set = |key: &&str| self.origins.contains_key(&format!("bridge.redis.{key}"));
         let keys = ["prefix", "mode", "namespaces", "python_channels", "commands"];

@@ -1,7 +1,7 @@
 //! A run of `starling check`, and the settings that it ignores.
 //!
-//! Invariant: no file, variable or override can connect such a node to a cluster, a store, Redis or a backend, or give
-//! it the address or the keys of another node's admin port.
+//! Invariant: no file, variable or override can connect the node of `starling check` to a cluster, a store, Redis or a
+//! backend, or give it the address or the keys of another node's admin port.
 
 use std::{
     fs::File,
@@ -10,7 +10,8 @@ use std::{
 
 use super::{NodeConfig, SECRET_VARIABLES, variable_meant_by};
 
-/// The beginnings of the ignored keys. `store.history` applies, because it decides what clients can read.
+/// The prefixes of the configuration keys that `starling check` ignores. `store.history` is not ignored, because it
+/// decides what clients can read.
 const IGNORED_KEYS: [&str; 11] = [
     "admin.",
     "backend.",
@@ -24,27 +25,27 @@ const IGNORED_KEYS: [&str; 11] = [
     "store.max_bytes",
     "store.sync_namespaces",
 ];
-/// The other variables that lead to running nodes, or name one of their ports.
+/// Further environment variables that `starling check` ignores, because they point to running nodes or their ports.
 const IGNORED_VARIABLES: [&str; 5] =
     ["STARLING_CLUSTER", "STARLING_KEY", "STARLING_READY_PORT", "STARLING_URL", "STARLING_ZONE"];
 
-/// What the command gives to its supervisor.
+/// The options and channels that `starling check` passes to the supervisor, which runs the check.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckRun {
-    /// `--reload`.
+    /// Whether to deploy with a reload instead of a restart (`--reload`).
     pub(crate) reloads: bool,
-    /// Gets the application's output.
+    /// The file to which the application's output is written.
     pub(crate) output: Arc<File>,
-    /// Gets at most one result.
+    /// The channel on which the supervisor sends the check's result, at most once.
     pub(crate) result: Sender<CheckResult>,
 }
 
 #[derive(Debug)]
 pub(crate) enum CheckResult {
     Passed,
-    /// Each fault with its remedy.
+    /// The check has failed. Each text describes a fault and its remedy.
     Faults(Vec<String>),
-    /// Why there is no verdict.
+    /// The check has reached no verdict, for this reason.
     Undecided(String),
 }
 
@@ -53,7 +54,7 @@ impl CheckRun {
         IGNORED_KEYS.iter().any(|start| path.starts_with(start))
     }
 
-    /// Whether neither the node nor the application gets this variable.
+    /// Whether `starling check` hides this environment variable from both the node and the application.
     pub(crate) fn ignores_variable(name: &str) -> bool {
         IGNORED_VARIABLES.contains(&name)
             || SECRET_VARIABLES.contains(&name)
@@ -64,7 +65,7 @@ impl CheckRun {
 }
 
 impl NodeConfig {
-    /// Set under `starling check`.
+    /// The options of `starling check`, if that command runs this node.
     pub(crate) fn check_run(&self) -> Option<&CheckRun> {
         self.launch.as_ref()?.check.as_ref()
     }

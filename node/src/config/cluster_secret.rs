@@ -64,7 +64,8 @@ impl ClusterSecret {
         Ok(ClusterKeys { current: key(&self.used)?, previous: self.accepted.as_ref().map(key).transpose()? })
     }
 
-    /// Identifies each secret without revealing it.
+    /// A fingerprint of the secret in use and of any other accepted secret. It identifies the secret without revealing
+    /// it.
     pub(crate) fn fingerprints(&self) -> impl Iterator<Item = String> {
         std::iter::once(&self.used).chain(&self.accepted).map(|secret| derive(secret, "folder"))
     }
@@ -99,7 +100,8 @@ mod tests {
         let secret = ClusterSecret::parse("3f9a1c7e5b2d8046a1c3e5f7092b4d6e8f0a2c4e6b8d0f1a3c5e7092b4d6f8a0").unwrap();
         assert_eq!(secret.keys(Role::Worker)[0].text, "-t270Om4Tjs2pVy30I5549jGkKvsS6RT0B630Z3lDoU");
         assert_eq!(secret.keys(Role::Admin)[0].text, "Qip5lfxl0d920chN2uEEdeQPEsaJHJMY9ZgZTPCBhqk");
-        // An instance of 0.7.0 with this secret gave a socket this masked id. The format is that of 0.5.0.
+        // An instance of 0.7.0 with this secret issued the socket id below, which must still be recognized. Its format
+        // dates from 0.5.0.
         let keys = SidKeys::new(&secret.mesh_keys().unwrap());
         assert!(keys.find(|key| socket_id::place("H8RmfdF9c7hEIo7Ycuk5", key)).is_some());
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Without a configuration file, the node writes no file unless it has a data directory or history.
-//! - The admin port needs a key, unless `admin.open` is set and the port is on loopback without one.
+//! - The admin port needs an API key, unless `admin.open` is set, the port is on loopback, and no key is configured.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
@@ -11,13 +11,14 @@ use super::{CheckRun, Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Rol
 pub(crate) const START: &str = "starling start";
 /// Without a configuration file, the application's output comes first.
 const QUIET_LOG: &str = "warn,starling::app::supervisor=info";
-/// A check ends while its tabs are open, and a warning about that would look like a finding.
+/// The log filter of `starling check`. It hides the drain's warnings, because a check ends while browser tabs are still
+/// connected, and a warning about them would look like a fault.
 const CHECK_LOG: &str = "warn,starling::app::drain=error";
 /// The stop of a cluster's member must also fit the ten seconds that Docker allows.
 const DRAIN_WINDOW: &str = "2s";
 
-/// The configuration of `starling start`, whose own flag is added to `sources`. `client` and `admin` are free addresses
-/// on loopback.
+/// Loads the configuration of `starling start`, and adds `workers.enabled` to the flags in `sources`. `client` and
+/// `admin` are free loopback addresses, the defaults for those two ports.
 pub(crate) fn load_start(
     mut launch: Launch,
     [client, admin]: [&str; 2],

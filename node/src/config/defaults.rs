@@ -14,7 +14,8 @@ use super::{
 };
 
 const MIB: u64 = 1 << 20;
-/// The cookies of Engine.IO, and of common analytics services and load balancers. They change without a sign-in.
+/// The cookies that connection state recovery ignores by default: those of Engine.IO, and of common analytics services
+/// and load balancers. They can change although the user is the same.
 const IGNORED_COOKIES: &str = "io _ga _ga_* _gid _gat* _gcl_* _fbp _fbc _uet* _clck _clsk _hj* _pk_* _dd_s __hs* ajs_* \
     amp_* AMP_* mp_* ph_* OptanonConsent __stripe_* __cf* _cfuvid cf_clearance AWSALB* AWSELB* GCLB ARRAffinity* \
     ApplicationGatewayAffinity* INGRESSCOOKIE SERVERID";
@@ -23,7 +24,7 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// The configuration with every key at its default for the host of `sources`, which are not yet applied.
+/// The configuration with every key at its default. Only the facts about the host are taken from `sources`.
 pub(super) fn defaults(sources: &Sources) -> NodeConfig {
     let host = &sources.facts;
     NodeConfig {

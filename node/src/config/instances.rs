@@ -1,7 +1,7 @@
 //! A cluster of identical instances: `STARLING_CLUSTER`, the ports that follow from it, and a node's drawn number.
 //!
-//! Invariant: a configured `cluster.ordinal` is never replaced. A drawn number is replaced only if a running node has it,
-//! as after a data directory was copied.
+//! Invariant: a configured `cluster.ordinal` is never replaced. A randomly chosen node number is replaced only if a
+//! running node has the same one, as after a data directory was copied.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -66,8 +66,9 @@ impl NodeConfig {
         self.instance().is_some()
     }
 
-    /// Whether the node is an [`Instance`] without a known volume, which some platforms kill 5 s after the signal to
-    /// stop. Its private folder ends with its container there.
+    /// Whether the node must shut down quickly: it is an [`Instance`] without a known persistent volume, and some
+    /// platforms kill such containers 5 s after the stop signal. The default store folder is no such volume, because it
+    /// is lost with the container.
     pub(crate) fn stops_quickly(&self) -> bool {
         self.is_instance() && (self.store.kind == StoreKind::Memory || self.private_store().is_some())
     }
@@ -76,7 +77,7 @@ impl NodeConfig {
         self.instance()?.secret.as_ref()
     }
 
-    /// Fails if `STARLING_CLUSTER` is set for a node that would serve alone. Other commands only warn of that.
+    /// Fails if `STARLING_CLUSTER` is set but the node would serve alone. Commands that do not call this only warn.
     pub(crate) fn refuse_split(self) -> Result<NodeConfig, Vec<Problem>> {
         if warn_if_ignored(&self, &self.sources).is_none() {
             return Ok(self);

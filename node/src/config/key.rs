@@ -21,7 +21,7 @@ use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
 use super::{ApiKey, NodeConfig, TlsFiles};
 
-/// One key of a table that is read into a `V`.
+/// The definition of one configuration key. `V` is the struct in which the key's value is stored.
 pub(crate) struct Key<V: 'static = NodeConfig> {
     /// Dotted path, for example `store.history.size`.
     pub(crate) path: &'static str,

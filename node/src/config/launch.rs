@@ -26,7 +26,8 @@ pub(crate) struct Launch {
     pub(crate) resume: bool,
     /// `--adapter`. Without it, each process decides by whether the application has an adapter.
     pub(crate) adapter: Option<AdapterMode>,
-    /// `--local-server`: the paths of further Socket.IO servers whose rooms need not be shared.
+    /// `--local-server`: the paths of the application's additional Socket.IO servers whose rooms need not be shared
+    /// between processes.
     pub(crate) local_servers: Vec<String>,
     /// `--port`: the port on which the application listens.
     pub(crate) port: Option<u16>,
@@ -40,29 +41,30 @@ pub(crate) struct Launch {
     pub(crate) adopted: Vec<Flag>,
     /// The application keeps its polling clients from upgrading, for which the node has no key.
     pub(crate) refuses_upgrades: bool,
-    /// The application's options for which the node has no keys.
+    /// The application's HTTP options that the node adopts although it has no configuration keys for them.
     pub(crate) http_options: HttpOptions,
     pub(crate) store: StorePlace,
-    /// Set under `starling check`.
+    /// The options of `starling check`, if that command runs this node.
     pub(crate) check: Option<CheckRun>,
 }
 
-/// What the command has found when it placed the store.
+/// What `starling start` has found and decided while choosing the folder of the store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StorePlace {
-    /// The folder that it has chosen.
+    /// The store folder that `starling start` has chosen, if it has chosen one.
     pub(crate) private: Option<Arc<Claim>>,
-    /// Why a start that can do without a folder has none.
+    /// Why the folder could not be used, if the store has fallen back to memory.
     pub(crate) problem: Option<String>,
-    /// In a start without history: for how long the store must keep the events of an earlier one.
+    /// If this start stores no history: how long the store must keep the events that an earlier start has stored.
     pub(crate) earlier_ttl: Duration,
-    /// The private folder, if it has events but this node does not use it.
+    /// The application's default store folder, if it has events but this node does not use it.
     pub(crate) unused: Option<PathBuf>,
-    /// The folders of other commands in this directory.
+    /// The store folders of other commands that were started in the same directory.
     pub(crate) siblings: Vec<PrivateStore>,
-    /// One of those that has events, if this command has history and has never served with its private folder.
+    /// A folder in `siblings` that has events, if this command stores history and has never served with its own folder.
+    /// The operator has then probably changed the command.
     pub(crate) left_behind: Option<PrivateStore>,
-    /// The folders that it has deleted, because their events had expired.
+    /// The store folders that this start has deleted, because their events had expired.
     pub(crate) deleted: Vec<PathBuf>,
 }
 
@@ -109,8 +111,9 @@ impl NodeConfig {
     /// - A limit that a stock server lacks applies only if it is configured.
     /// - Compression, header size, keep-alive and `serveClient` are the application's.
     /// - The application's adapter stays in use, unless `--adapter` selects another mode.
-    /// - Only this node's own processes serve its visitors.
-    /// - Python links without an edit, and what cannot be a worker serves as a stock server.
+    /// - Only this node's own processes serve the HTTP requests that it receives.
+    /// - A Python application becomes a worker without code changes. An application that cannot be a worker serves as a
+    ///   stock server.
     /// - The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
     pub(crate) fn has_application(&self) -> bool {
         self.launch.is_some()
@@ -126,7 +129,7 @@ impl NodeConfig {
         self.launch.as_ref()?.store.private.as_deref()
     }
 
-    /// See [`StorePlace::earlier_ttl`].
+    /// If this start stores no history: how long the store must keep the events that an earlier start has stored.
     pub(crate) fn earlier_ttl(&self) -> Duration {
         self.launch.as_ref().map_or(Duration::ZERO, |launch| launch.store.earlier_ttl)
     }
@@ -156,7 +159,8 @@ impl NodeConfig {
         self.origins.get(path).map(is_default) == Some(false)
     }
 
-    /// Whether `starling start` chooses the key's value anew, by its command, its flags or the free ports.
+    /// Whether `starling start` chooses the value of the key `path` at each start, from the application's command, the
+    /// flags or the free ports.
     pub(super) fn is_chosen_at_start(&self, path: &str) -> bool {
         let deciding: &[&str] = match path {
             "server.listen" | "server.admin_listen" | "store.dir" => &[path],

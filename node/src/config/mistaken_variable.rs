@@ -34,7 +34,8 @@ pub(super) fn hint(name: &str) -> Option<String> {
     Some(format!("did you mean {meant}?"))
 }
 
-/// Warnings about the variables that a worker package reads, if the operator has set one instead of its flag.
+/// Warnings for `STARLING_RECOVER` and `STARLING_RESUME`, if the operator has set such a variable instead of passing
+/// its flag.
 pub(super) fn instead_of_flags(launch: &Launch, sources: &Sources) -> Vec<Problem> {
     let pairs = [("STARLING_RECOVER", "--recover", launch.recover), ("STARLING_RESUME", "--resume", launch.resume)];
     let mistaken = pairs.into_iter().filter(|(name, _, has_flag)| !has_flag && sources.variable(name).is_some());
@@ -42,7 +43,8 @@ pub(super) fn instead_of_flags(launch: &Launch, sources: &Sources) -> Vec<Proble
     mistaken.map(|(name, flag, _)| warning(name).hint(format!("pass {flag} to turn that on"))).collect()
 }
 
-/// The variable of the key that `name` matches exactly, apart from separators and letter case.
+/// The correct name of the environment variable for a configuration key, if `name` equals it apart from separators and
+/// letter case.
 pub(crate) fn variable_meant_by(name: &str) -> Option<String> {
     if name == "STARLING_ZONE" {
         return Some(name.to_owned());
@@ -52,7 +54,8 @@ pub(crate) fn variable_meant_by(name: &str) -> Option<String> {
     keys().find(|key| letters(key.path) == wanted).map(Key::variable)
 }
 
-/// An error if the variable is that of a key in another spelling, and none of `all` has the right one.
+/// An error if `name` is a configuration key's variable with the wrong separators or case, and the environment `all`
+/// lacks the correct spelling.
 pub(super) fn misspelt(name: &str, value: &str, all: &[(String, String)]) -> Option<Problem> {
     let meant = variable_meant_by(name).filter(|meant| !value.is_empty() && all.iter().all(|(set, _)| set != meant))?;
     let problem = Problem::new(Code::UnknownKey, format!("the variable {name} sets no key"));

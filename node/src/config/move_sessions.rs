@@ -3,13 +3,15 @@
 use super::value::choice;
 
 choice! {
-    /// `cluster.move_sessions`
+    /// `cluster.move_sessions`: whether a polling session moves to the node that receives its WebSocket upgrade.
     pub(crate) MoveSessions {
-        /// Unless a second run of the application's guards could have an effect that a stock server's would not have.
+        /// Move the session, unless running the application's admission checks, such as `allowRequest`, a second time
+        /// could have a side effect.
         Auto = "auto",
-        /// Also then. Both runs must still have the same result.
+        /// Move the session even if the application's admission checks run twice. Both runs must still have the same
+        /// result.
         Always = "always",
-        /// Such a WebSocket is relayed to the session's node.
+        /// Never move the session. A WebSocket that arrives at another node is relayed to the session's node.
         Never = "never"
     }
 }

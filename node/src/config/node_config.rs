@@ -9,7 +9,8 @@ use super::{
 
 /// The complete configuration of a node, and where it came from. Only [`NodeConfig::load`] creates one.
 ///
-/// Set keys with the overrides of that function. A change to a field is not validated, and a reload may undo it.
+/// To set keys from code, use the `overrides` argument of `load`. A direct change to a field is not validated, and a
+/// reload may undo it.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// Development mode, with permissive defaults: there is no configuration file, and clients are served on loopback

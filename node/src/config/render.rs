@@ -38,8 +38,9 @@ pub(super) const RARELY_NEEDED: [&str; 20] = [
 impl NodeConfig {
     /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
     ///
-    /// Under `starling start`, defaults are commented out. A key that a file sets, even to its default, overrides the
-    /// application's own option, and is checked as the operator's choice. `log.filter` has another default with a file.
+    /// Under `starling start`, defaults are commented out, so that the output can be used as a file: a key that a file
+    /// sets, even to its default, overrides the application's own option and is validated as the operator's choice.
+    /// `log.filter` stays, because its default changes once there is a file.
     pub(crate) fn show(&self, origin: bool) -> String {
         let mut pieces = toml_lines(lines(KEYS, self));
         for piece in pieces.iter_mut().filter(|piece| piece.kind == Kind::Value && self.has_application()) {

@@ -13,7 +13,8 @@ pub(crate) struct Replay {
     pub(crate) last: usize,
     /// The age after which an event is no longer replayed.
     pub(crate) ttl: Duration,
-    /// How long a live event waits for the running handlers of a socket that has joined its room.
+    /// How long a live event is held back from a socket that has just joined the room, while that socket's handlers
+    /// still run.
     pub(crate) hold: Duration,
     /// The patterns of the rooms. Without any, all rooms and the namespaces themselves have a replay.
     pub(crate) rooms: Vec<String>,
@@ -27,14 +28,14 @@ impl Default for Replay {
 }
 
 impl Replay {
-    /// A replay is given up so long after its join.
+    /// A replay that is still pending this long after the socket's join is abandoned.
     pub(crate) const WAIT_MAX: Duration = Duration::from_secs(5);
 
     pub(crate) fn is_on(&self) -> bool {
         !self.events.is_empty()
     }
 
-    /// The flag that has events stored, if there is one.
+    /// The command-line flag to name in messages, `--replay` or `--retain`, if either feature stores events.
     pub(crate) fn flag(&self) -> Option<&'static str> {
         if self.is_on() { Some("--replay") } else { (!self.retain.is_empty()).then_some("--retain") }
     }

@@ -18,8 +18,9 @@ use super::{Code, NodeConfig, Origin, Problem, encoding, environment, mistaken_v
 pub struct Sources {
     /// The configuration file, if one was named.
     pub file: Option<File>,
-    /// Environment variables. Those with the prefix `STARLING_` and a `__` set keys. Another spelling of a key's
-    /// variable is an error. Others are ignored, with a warning if they resemble one.
+    /// Environment variables. A variable with the prefix `STARLING_` and a `__` sets a key. A key's variable with the
+    /// wrong separators or case is an error. Other variables are ignored, with a warning if they resemble a key's
+    /// variable.
     pub environment: Vec<(String, String)>,
     /// Flags that were given.
     pub flags: Vec<Flag>,

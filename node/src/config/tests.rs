@@ -603,7 +603,7 @@ fn a_key_stays_bytes_and_a_password_is_text() {
     const TEXT: &str = "Schlüssel-0123456789abcdef0123456789";
     let read = |bytes: &[u8]| read_key_file(key_file(bytes).path());
     let password = |bytes: &[u8]| read_password_file(key_file(bytes).path());
-    // The first two are also valid UTF-16.
+    // The first two prefixes are UTF-16 byte order marks, but a binary key must not be decoded as text.
     for start in [[0xff, 0xfe], [0xfe, 0xff], [0, 0x80]] {
         let binary: Vec<u8> = start.into_iter().chain(100..140).collect();
         assert_eq!(read(&binary).unwrap(), binary);

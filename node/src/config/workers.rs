@@ -77,7 +77,7 @@ impl Workers {
 choice! {
     /// `workers.links`
     pub(crate) Links {
-        /// QUIC for the processes of `starling start`.
+        /// `Quic` under `starling start`, and otherwise `Tcp`.
         Auto = "auto",
         /// The node carries the links over the mesh, and a process dials TCP only where that fails.
         Quic = "quic",

@@ -87,7 +87,7 @@ struct Bridge {
     node: handler::Node,
     redis: Redis,
     url: RedisUrl,
-    /// Whether only the plain channels are bridged.
+    /// Whether only the channels of plain JSON messages are bridged, and no Socket.IO adapter channels.
     is_plain_feed: bool,
     channels: Channels,
     /// This node's `uid` in adapter messages. It is signed like a socket id, so every node of the cluster recognizes it
@@ -213,7 +213,8 @@ pub(crate) fn probe(config: &NodeConfig) -> Option<Result<(), LinkError>> {
 }
 
 impl Bridge {
-    /// Opens the connection that `does` something. `limit` bounds the size of each part of a reply.
+    /// Opens a Redis connection. `does` is its purpose, which becomes part of its client name. `limit` bounds the size
+    /// of each part of a reply.
     async fn connect(&self, does: &str, limit: usize) -> Result<Link, LinkError> {
         let settings = self.context.settings().clone();
         let name = format!("starling-{}-{does}", settings.config.cluster.node);

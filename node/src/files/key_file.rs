@@ -1,7 +1,7 @@
 //! Reads files with keys and certificates in the forms in which editors and shells save them.
 //!
-//! Invariant: a secret key stays bytes, because it may be binary, and because the programs that share it read bytes. No
-//! error contains a key.
+//! Invariant: a secret key is never decoded as text, because it may be binary, and because the programs that share it
+//! read bytes. No error contains a key.
 
 use std::path::Path;
 
@@ -24,7 +24,8 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
     if is_der(&content) {
         return Ok(content);
     }
-    // Comments between the blocks may be in any encoding. An invalid byte within a block fails as base64.
+    // Decode lossily, because the comments between PEM blocks may be in any encoding. An invalid byte within a block
+    // still fails later, as bad base64.
     let (text, ..) = encoding_rs::UTF_8.decode(&content);
     // Keys that went through JSON or an environment variable have `\n` as two characters.
     let text = text.replace("\\r", "\r").replace("\\n", "\n");

@@ -1,6 +1,7 @@
 //! The folder that `starling start` chooses for a store, and its record of the application to which it belongs.
 //!
-//! Invariant: the folder is never inside that of the application, which may serve its files to anyone.
+//! Invariant: the folder is never inside the application's directory, because the application may serve the files there
+//! to anyone.
 
 use std::{
     ffi::OsString,
@@ -19,35 +20,37 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::durable;
 
-/// The file that names the application's directory, for an operator.
+/// A file in the store folder that holds the path of the application's directory, so that an operator can identify the
+/// folder.
 const DIRECTORY_FILE: &str = "application";
 const RECORD_FILE: &str = "owner.json";
-/// The longest `replay.ttl`. It applies to a folder of 0.7.0, which has no record.
+/// The retention assumed for a store folder of 0.7.0, which did not record it. This is the largest allowed
+/// `replay.ttl`.
 const UNKNOWN_TTL: Duration = Duration::from_hours(30 * 24);
 
-/// What the last start has recorded.
+/// What the last `starling start` has saved in a store folder about the application that uses it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
-    /// The variable `PORT`. `None` in a folder of 0.7.0.
+    /// The application's environment variable `PORT`. `None` in a folder that 0.7.0 has written.
     pub(crate) port_variable: Option<String>,
     /// The ports on which the application has listened.
     pub(crate) ports: Vec<u16>,
-    /// The seeds of its last cluster, and the fingerprints of that cluster's secrets.
+    /// The seeds of the cluster that last used this folder, and the fingerprints of that cluster's secrets.
     pub(crate) cluster: Vec<String>,
-    /// For how long the last start with history has kept events. Zero if there was none.
+    /// The retention time of the last start that stored history. Zero if no start has stored any.
     pub(crate) ttl: Duration,
-    /// When those events have all expired, as Unix time. Set by the first later start without history.
+    /// When all stored events will have expired, as Unix time. Set by the first later start that stores no history.
     pub(crate) expiry: Option<Duration>,
 }
 
-/// A folder, which need not exist.
+/// The path of a store folder that `starling start` has chosen for an application. The folder need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PrivateStore(PathBuf);
 
 impl PrivateStore {
-    /// The folder below `state` for an application that runs in `current`. `identity` is its directory, its `PORT` and its
-    /// command.
+    /// The store folder, below the user's `state` directory, of an application that runs in `current`. `identity`
+    /// yields the application's directory, its `PORT` and its command.
     pub(crate) fn locate<'a>(
         state: &Path,
         current: &Path,
@@ -62,8 +65,8 @@ impl PrivateStore {
         &self.0
     }
 
-    /// Creates the folder if necessary, and proves that it is writable. `record` has the ports and the ttl of the last
-    /// start, and `ttl` is that of this one.
+    /// Creates the folder if necessary, and checks that it is writable. `record` has the ports and the retention time
+    /// of the previous start, and `ttl` is the retention time of this start.
     pub(crate) fn claim(&self, directory: &Path, mut record: Record, ttl: Duration) -> io::Result<Claim> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         if !self.belongs_to(directory) {
@@ -80,7 +83,7 @@ impl PrivateStore {
         saved.unwrap_or(Record { ttl, ..Record::default() })
     }
 
-    /// Writes the record unless it is unchanged, so that a full disk prevents no restart.
+    /// Writes `record` to the folder unless the file already has it, so that a full disk does not prevent a restart.
     fn save(&self, record: &Record) -> io::Result<()> {
         let (file, text) = (self.0.join(RECORD_FILE), serde_json::to_vec(record)?);
         if fs::read(&file).is_ok_and(|saved| saved == text) {
@@ -89,7 +92,7 @@ impl PrivateStore {
         durable::replace(&file, &text)
     }
 
-    /// The folders of other commands with this directory and this `PORT`.
+    /// The store folders of other commands that were started in `directory` with the same `PORT` variable.
     pub(crate) fn siblings(&self, directory: &Path, port_variable: &str) -> Vec<PrivateStore> {
         let entries = self.0.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
         let others =
@@ -97,7 +100,7 @@ impl PrivateStore {
         others.filter(|it| it.record().port_variable.as_deref() == Some(port_variable)).collect()
     }
 
-    /// When the last event of its history expires, as Unix time. `None` if it has had no history.
+    /// When the last event stored in this folder expires, as Unix time. `None` if the folder has never stored history.
     pub(crate) fn expiry(&self) -> Option<Duration> {
         let Record { ttl, expiry, .. } = self.record();
         let written = persistence::last_write(&self.0).ok().filter(|_| !ttl.is_zero())?;
@@ -113,8 +116,9 @@ impl PrivateStore {
     }
 }
 
-/// The folder that this start uses. Until the application listens, the node cannot tell it from another service with
-/// the same command. So the folder keeps the longer of both starts' ttls until [`Claim::confirm`].
+/// The store folder that this start uses. Until the application listens on a port, the node cannot distinguish it from
+/// another service with the same command. So the longer of the previous and the current retention time applies until
+/// [`Claim::confirm`].
 #[derive(Debug)]
 pub(crate) struct Claim {
     folder: PrivateStore,
@@ -133,14 +137,16 @@ impl Claim {
         self.record.lock().ttl
     }
 
-    /// A port of the last start, if that listened on none of `ports`. Always `None` after [`Claim::confirm`].
+    /// A port of the previous start, if that start listened on none of `ports` and so may have been another service.
+    /// Always `None` after [`Claim::confirm`].
     pub(crate) fn other_port(&self, ports: &[u16]) -> Option<u16> {
         let earlier = &self.record.lock().ports;
         let is_same = self.is_confirmed.load(Relaxed) || ports.iter().any(|port| earlier.contains(port));
         earlier.first().copied().filter(|_| !is_same)
     }
 
-    /// Records that the application listens on these ports. This blocks.
+    /// Records that the application listens on these ports, and applies this start's retention time. This blocks on the
+    /// disk.
     pub(crate) fn confirm(&self, ports: &[u16]) -> io::Result<()> {
         let mut record = self.record.lock();
         if !self.is_confirmed.swap(true, Relaxed) {
@@ -153,7 +159,7 @@ impl Claim {
     }
 }
 
-/// Whether a path, which need not exist, is inside a resolved folder other than the root.
+/// Whether `path`, which need not exist, is inside `folder`, which must be canonical. False if `folder` is the root.
 fn is_inside(path: &Path, folder: &Path) -> bool {
     let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
     folder.parent().is_some() && existing.is_some_and(|existing| existing.starts_with(folder))

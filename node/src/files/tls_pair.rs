@@ -145,7 +145,7 @@ pub(crate) fn acceptor(
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     if let Some(tickets) = tickets {
         config.ticketer = tickets;
-        // A cached session would outlast the lifetime of a ticket.
+        // Disable the session cache, because a cached session could be resumed for longer than a ticket's lifetime.
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
     Ok(Arc::new(config).into())

@@ -1,7 +1,7 @@
 //! Earlier values of a few metrics, so that the console and `top` can show the recent past without a Prometheus.
 //!
-//! `samples` has this node's last hour, `peers` that of the other nodes, `utilization` that of the workers, and `minute`
-//! the last minute by event name.
+//! `samples` has this node's traffic in the last hour, `peers` the other nodes' traffic, `utilization` the workers'
+//! event loop utilization, and `minute` the last minute's counters by event name.
 
 mod minute;
 mod peers;

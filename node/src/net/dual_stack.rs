@@ -57,17 +57,18 @@ pub(crate) fn bind(Binding { address, ipv6_only, is_shared }: Binding) -> io::Re
     Ok(socket.into())
 }
 
-/// As [`bind`], for a socket on which another process has listened.
+/// Makes a non-blocking listener from a socket that another process has listened on and passed to this one.
 pub(crate) fn adopt(socket: &Socket) -> io::Result<std::net::TcpListener> {
     socket.set_nonblocking(true)?;
     socket.listen(BACKLOG)?;
     Ok(socket.try_clone()?.into())
 }
 
-/// Keeps other sockets from a port on all interfaces. The kernel refuses connections there, as at a free port.
+/// Reserves a port on all interfaces by binding it without listening. No other socket can use the port, and connections
+/// to it are refused.
 pub(crate) fn occupy(port: u16) -> io::Result<Socket> {
     let socket = platform::bound_socket(bindable((Ipv6Addr::UNSPECIFIED, port).into()), |_| Ok(()))?;
-    // With this option, Linux would let another socket listen on the port.
+    // Clear `SO_REUSEADDR`, because with it Linux would let another socket listen on the port.
     socket.set_reuse_address(false)?;
     Ok(socket)
 }

@@ -22,10 +22,11 @@ pub(crate) fn check<B>(request: &Request<B>) -> Result<(), &'static str> {
     transfer_encoding(request.headers())
 }
 
-/// As [`check`], under `starling start`. Equal `Host` lines pass, as nginx sends them if its file sets the header twice.
+/// The variant of [`check`] for `starling start`. Repeated `Host` headers pass if they are equal, because nginx sends
+/// those if its configuration sets the header twice.
 ///
-/// If the application gets the request unchanged, it decides about a missing or malformed host, such as the IPv6 address
-/// without brackets that the Node.js client sends.
+/// With `is_unchanged`, the application gets the request as it is, and itself decides about a missing or malformed
+/// host, such as the IPv6 address without brackets that the Node.js client sends.
 ///
 /// # Errors
 /// The message for the client.

@@ -1,6 +1,7 @@
 //! TLS session tickets, with which a returning client skips the certificate and its signature.
 //!
-//! A ticket is a random salt and then, encrypted, the time of issue and the session. Its key follows from the salt and a secret.
+//! A ticket is a random salt, followed by the encrypted time of issue and session. Its key is derived from the salt and
+//! a secret.
 //!
 //! Invariants:
 //! - An expired, altered or foreign ticket only leads to a full handshake.
@@ -20,33 +21,35 @@ use serde::Deserialize;
 
 use crate::runtime::{clock, random};
 
-/// The default of OpenSSL, and so of a stock server.
+/// The default lifetime of a TLS session ticket. It matches that of OpenSSL, and so of a stock server.
 const LIFETIME_SECONDS: u32 = 2 * 3_600;
-/// RFC 8446, 4.6.1.
+/// The longest ticket lifetime that TLS 1.3 allows (RFC 8446, 4.6.1).
 const LIFETIME_SECONDS_MAX: u32 = 7 * 24 * 3_600;
 const SALT_BYTES: usize = 16;
 
-/// The settings of the application's HTTPS server. It has a secret, and therefore no `Debug`.
+/// The TLS session ticket settings of the application's HTTPS server. The type has no `Debug`, because it holds a
+/// secret.
 #[derive(Default, Deserialize)]
 pub(crate) struct TicketSettings {
-    /// Derived from the server's ticket keys.
+    /// The secret that protects tickets, derived from the ticket keys of the application's server.
     secret: Option<String>,
     seconds: Option<u32>,
 }
 
-/// Issues and opens the tickets of one port.
+/// Encrypts and decrypts the TLS session tickets of one port.
 pub(crate) struct Tickets {
     lifetime_seconds: u32,
     secrets: Secrets,
 }
 
 enum Secrets {
-    /// The application rotates it, and may share it among its instances.
+    /// A secret from the application, which rotates it and may share it among its instances.
     Given(hmac::Key),
     Drawn(Mutex<Rotation>),
 }
 
-/// The secrets of the present period of one lifetime, and of the period before it.
+/// The ticket secrets that the node has generated for the current and the previous period. A period lasts one ticket
+/// lifetime.
 #[derive(Default)]
 struct Rotation {
     period: u64,
@@ -71,11 +74,12 @@ impl Default for Tickets {
 }
 
 impl Tickets {
-    /// Tickets for the application's HTTPS server, which are valid wherever the secret and the chain are the same.
+    /// TLS session tickets for the application's HTTPS server. With a secret in `settings`, they are valid on every
+    /// node with the same secret, certificate chain and release.
     pub(crate) fn of_application(settings: &TicketSettings, chain: &[CertificateDer<'_>]) -> Tickets {
         let given = |secret: &String| {
             let mut parts = digest::Context::new(&digest::SHA256);
-            // Another release may encode a session differently.
+            // Mix in the version, because another release may encode a session differently.
             parts.update(env!("CARGO_PKG_VERSION").as_bytes());
             chain.iter().for_each(|certificate| parts.update(certificate));
             parts.update(secret.as_bytes());
@@ -97,7 +101,8 @@ impl Tickets {
             Secrets::Given(secret) => [Some(secret.clone()), None],
             Secrets::Drawn(rotation) => {
                 let mut rotation = rotation.lock();
-                // Another thread may have read the clock later.
+                // Never go back a period: another thread may already have rotated the secrets with a later clock
+                // reading.
                 let period = (now_ms / self.lifetime_ms()).max(rotation.period);
                 rotation.advance(period);
                 [rotation.current, rotation.previous].map(|bytes| Some(hmac::Key::new(hmac::HMAC_SHA256, &bytes?)))
@@ -118,13 +123,14 @@ impl Tickets {
         self.secrets(now_ms).iter().flatten().find_map(|secret| {
             let ((key, nonce), mut buffer) = (key_of_ticket(secret, salt)?, sealed.to_vec());
             let (issued_ms, session) = key.open_in_place(nonce, Aad::empty(), &mut buffer).ok()?.split_first_chunk()?;
-            // The clock of the issuing instance may be ahead.
+            // Use the absolute difference, because the clock of the instance that issued the ticket may be ahead.
             (now_ms.abs_diff(u64::from_be_bytes(*issued_ms)) < self.lifetime_ms()).then(|| session.to_vec())
         })
     }
 }
 
-/// Each ticket has a key of its own, so the nonce can be fixed.
+/// Derives a ticket's encryption key from `secret` and the ticket's `salt`. Each ticket has its own key, so the nonce
+/// can be fixed.
 fn key_of_ticket(secret: &hmac::Key, salt: &[u8; SALT_BYTES]) -> Option<(LessSafeKey, Nonce)> {
     let key = UnboundKey::new(&CHACHA20_POLY1305, hmac::sign(secret, salt).as_ref()).ok()?;
     Some((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))

@@ -14,7 +14,7 @@ const MARGIN: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct ReplayRooms {
     needed: Option<History>,
-    /// How long a value is retained, if any name has values.
+    /// How long a room keeps its latest event for each name in `replay.retain`. `None` if that list is empty.
     value_ttl: Option<Duration>,
     patterns: Vec<Pattern>,
     /// The rooms of `workers.history`, whose old events only the application requests.

@@ -1,21 +1,25 @@
-//! The hidden rooms of `replay.retain`. Each holds the *value* of one name in one room, which is its newest event.
+//! The hidden rooms of `replay.retain`. Each stores the events with one name in one real room. The newest of these
+//! events is called the *value*, and the hidden room its *log*.
 //!
 //! Invariant: no client or worker can name such a room, because its name starts with a control character.
 
 use mesh::room::RoomKey;
 
-/// Precedes the event's name and the room's. An event's name has no control character.
+/// In a hidden room's name, this character precedes both the event's name and the real room's name. That is
+/// unambiguous, because an event's name has no control character.
 const SEPARATOR: char = '\u{3}';
 
-/// The number of writes that a log keeps. The newest event is not the last write if older ones have arrived late.
+/// How many events the hidden room for one `replay.retain` name keeps. One is not enough, because an older event that
+/// arrives late is written after the newest.
 pub(crate) const SIZE: u32 = 4;
 
-/// The log of the events named `name` in a room.
+/// The key of the hidden room that stores the latest events named `name` in `room`.
 pub(crate) fn of(room: &RoomKey, name: &str) -> RoomKey {
     RoomKey::new(room.namespace(), &format!("{SEPARATOR}{name}{SEPARATOR}{}", room.room()))
 }
 
-/// The event's name and the room's, if `room` is the name of a log.
+/// Splits the name of a hidden room of `replay.retain` into the event's name and the real room's name. `None` for any
+/// other room.
 pub(crate) fn parse(room: &str) -> Option<(&str, &str)> {
     room.strip_prefix(SEPARATOR)?.split_once(SEPARATOR)
 }

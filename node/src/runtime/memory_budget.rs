@@ -1,7 +1,8 @@
 //! One budget for what a node keeps only in case it is needed: the journal, history in memory, and the backlogs of links.
 //!
 //! Invariant: the journal yields first, then history, and the backlogs last. The journal keeps a share, because a store
-//! fills any space that it gets. The indexes of a replay cannot be evicted, so they are subtracted first.
+//! fills any space that it gets. The event ids and the store's index that `replay` needs cannot be evicted, so they are
+//! subtracted first.
 
 const MIB: u64 = 1 << 20;
 /// The budget is one in this many of the bytes that are left. The rest is for bursts, and for the application's next
@@ -13,9 +14,11 @@ const RESERVE_BYTES_MAX: u64 = 256 * MIB;
 const WHOLE_SHARE: u64 = 50;
 /// History leaves one in this many bytes to a journal that needs them.
 const JOURNAL_SHARE: u64 = 3;
-/// The rooms' caches get the history's bytes divided by this, and so do their records.
+/// The rooms' message caches may use 1/N of the history budget. The records of replay rooms without members may use
+/// another 1/N.
 const CACHE_SHARE: u64 = 4;
-/// The indexes of a replay get `limits.memory_bytes` divided by this, and so does the rest of its history.
+/// With `replay`, the ids of recent events and the store's index may use 1/N of `limits.memory_bytes`. The rooms'
+/// message caches and the rooms' records may each use that amount divided by `CACHE_SHARE`.
 const CONFIGURED_SHARE: u64 = 4;
 const JOURNAL_BYTES_MIN: u64 = MIB;
 /// Enough for a few messages of the default maximum size.
@@ -30,9 +33,9 @@ pub(crate) struct Shares {
     pub(crate) store: u64,
     /// The newest messages of each room, which the shards cache.
     pub(crate) caches: u64,
-    /// The shards' records of the rooms that have a replay and no members.
+    /// Bytes for the shards' in-memory state of rooms that have events to replay but no members.
     pub(crate) records: u64,
-    /// With a replay: the ids of recent events, and the index of a store on disk.
+    /// With `replay`: bytes for the deduplication ids of recent events, and for the in-memory index of a store on disk.
     pub(crate) indexes: u64,
     /// What waits for the peer that is furthest behind. The other peers' queues share those bytes.
     pub(crate) backlog: u64,
@@ -76,19 +79,21 @@ impl Shares {
         Shares { journal: journal.max(JOURNAL_BYTES_MIN), ..Shares::UNLIMITED }
     }
 
-    /// Adds the limits that a replay needs under `limits.memory_bytes`, because its rooms last for a day.
+    /// Limits the caches, the room records and the indexes to fractions of `limit` (`limits.memory_bytes`). `replay`
+    /// needs these limits, because by default it keeps every room for a day.
     pub(crate) fn with_replay_within(self, limit: u64) -> Shares {
         let (indexes, caches) = (limit / CONFIGURED_SHARE, limit / CONFIGURED_SHARE / CACHE_SHARE);
         Shares { caches, records: caches, indexes, ..self }
     }
 }
 
-/// Which new events of replay rooms a store on disk takes. It evicts nothing for lack of memory, so it must stop growing.
+/// Which new events a store on disk accepts for `replay`. Such a store evicts no readable event for lack of memory, so
+/// its in-memory index is bounded by not storing more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Storing {
     All,
-    /// Only those of rooms that it has already, which would otherwise replay stale events. A new room takes several
-    /// times the memory of an event.
+    /// Store only the events of rooms that are already in the store, which would otherwise replay stale events. New
+    /// rooms are skipped, because a room takes several times the memory of an event.
     KnownRooms,
     Nothing,
 }
@@ -96,8 +101,9 @@ pub(crate) enum Storing {
 impl Storing {
     pub(crate) const ALL: [Storing; 3] = [Storing::All, Storing::KnownRooms, Storing::Nothing];
 
-    /// Decides for indexes of `held` bytes. `left` is the memory that all else leaves for the budget and its reserve.
-    /// The indexes may also take a part of that reserve, because an event that is not stored is lost.
+    /// Decides which events to store while the indexes take `held` bytes. `whole` is the container's memory, and `left`
+    /// is the part that is available for the memory budget and its reserve. The indexes may also take a part of that
+    /// reserve, because an event that is not stored is lost.
     pub(crate) fn of(held: u64, whole: u64, left: u64) -> Storing {
         let budget = budget(whole, left);
         let step = left.saturating_sub(budget) / 4;

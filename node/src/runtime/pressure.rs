@@ -11,9 +11,10 @@ use super::memory_budget::{Shares, Storing};
 
 /// How far memory use must fall below a level's threshold to leave the level, in thousandths of the limit.
 const HYSTERESIS: u64 = 50;
-/// About what an HTTP connection takes in the node and in the kernel.
+/// The approximate memory of one HTTP connection, in the node and in the kernel together.
 const HTTP_CONNECTION_BYTES: u64 = 32 << 10;
-/// The kernel's part of that, which a cgroup of version 1 charges but does not report as used.
+/// The kernel's part of `HTTP_CONNECTION_BYTES`. A version 1 cgroup counts it against the limit, but does not report it
+/// as used.
 const SOCKET_BYTES: u64 = 4 << 10;
 
 /// The memory limit that the levels refer to, in bytes.
@@ -73,23 +74,24 @@ impl Level {
 /// so an application that fills its container by itself keeps its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shortage {
-    /// The node holds enough for shedding to make a difference.
+    /// Whether the node itself uses enough memory that closing connections would relieve the shortage.
     pub(crate) holds_much: bool,
     /// Idle HTTP connections are closed.
     pub(crate) sheds_idle: bool,
     /// While more bytes than this wait for clients, those with the longest queues are closed.
     pub(crate) queue_bytes_max: Option<u64>,
-    /// A public address that has most of the connections gets no new session.
+    /// Whether memory is so short that a public IP address with most of the connections gets no new session.
     pub(crate) is_severe: bool,
-    /// The number of HTTP connections that would use up the memory. Only then does such an address lose requests.
+    /// The number of HTTP connections that would use up the memory. Only above it does the IP address with most of the
+    /// connections lose its requests.
     pub(crate) http_connections_max: Option<usize>,
 }
 
-/// What the node holds of the memory of its container or machine.
+/// The node's own use of the memory of its container or machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Holding {
     pub(crate) resident: u64,
-    /// The bytes that the node has recently taken besides journal and history.
+    /// The bytes by which the node's memory has recently grown, not counting the recovery journal and the history.
     pub(crate) growth: u64,
     pub(crate) http_connections: usize,
 }
@@ -102,7 +104,8 @@ impl Shortage {
         // A container that swaps has nothing available, whatever the node does.
         let least = limit / 100;
         let holds_much = growth.max(http_bytes) > least.max(available / 4);
-        // An eighth of the node's own memory makes this limit apply before the first level, which affects all clients.
+        // Reserve at least an eighth of the node's resident memory, so that the limit on HTTP connections applies
+        // before the first level of memory pressure, which affects all clients.
         let reserve = ((limit / 25).max(holding.resident / 8) + connections * SOCKET_BYTES).min(limit / 100 * 15);
         let http_bytes_max = (http_bytes + available).saturating_sub(reserve).max(least);
         Shortage {
@@ -124,11 +127,11 @@ pub(crate) struct Pressure {
     is_severe: AtomicBool,
     /// 0 stands for no limit.
     http_connections_max: AtomicUsize,
-    /// 0 stands for no limit.
+    /// The limit for the rooms' message caches on all shards; 0 for no limit.
     cache_bytes_max: AtomicU64,
     /// 0 stands for no limit.
     backlog_bytes_max: AtomicU64,
-    /// 0 stands for no limit.
+    /// The limit for the in-memory state of replay rooms without members, on all shards; 0 for no limit.
     record_bytes_max: AtomicU64,
     storing: AtomicU8,
     cache_bytes: AtomicU64,
@@ -187,7 +190,8 @@ impl Pressure {
         self.storing.store(storing as u8, Ordering::Relaxed);
     }
 
-    /// The most bytes in the records of replay rooms on all shards. `None` while the heap is too small to hold more.
+    /// The limit for the in-memory state of replay rooms without members, on all shards together. `None` while the
+    /// node's heap is too small for the limit to be exceeded.
     pub(crate) fn record_bytes_max(&self) -> Option<usize> {
         usize::try_from(self.record_bytes_max.load(Ordering::Relaxed)).ok().filter(|bytes| *bytes > 0)
     }
@@ -202,14 +206,16 @@ impl Pressure {
         bytes.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
 
-    /// Replaces one shard's part of [`Pressure::held_by_shards`].
+    /// Updates the totals of [`Pressure::held_by_shards`] when one shard's memory use has changed from `before` to
+    /// `after`.
     pub(crate) fn replace_held(&self, before: Shares, after: Shares) {
         self.cache_bytes.fetch_add(after.caches.wrapping_sub(before.caches), Ordering::Relaxed);
         self.record_bytes.fetch_add(after.records.wrapping_sub(before.records), Ordering::Relaxed);
         self.id_bytes.fetch_add(after.indexes.wrapping_sub(before.indexes), Ordering::Relaxed);
     }
 
-    /// The rooms' caches and records, and the ids of recent events.
+    /// The bytes that all shards together use for the rooms' message caches, the rooms' in-memory state, and the ids of
+    /// recent events.
     pub(crate) fn held_by_shards(&self) -> Shares {
         let [caches, records, indexes] =
             [&self.cache_bytes, &self.record_bytes, &self.id_bytes].map(|bytes| bytes.load(Ordering::Relaxed));
@@ -259,8 +265,8 @@ mod tests {
 
     #[test]
     fn http_connections_may_take_all_but_the_last_of_the_memory() {
-        // In a container of 256 MiB: the MiB that are available and that the node has, and its connections at the
-        // sample and now.
+        // Each row, for a container of 256 MiB: the available MiB, the node's resident MiB, its HTTP connections at the
+        // last sample and now, and whether those exhaust the memory.
         let rows = [
             (33, 40, 600, 600, false),
             (14, 40, 600, 600, false),

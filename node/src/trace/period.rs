@@ -45,7 +45,7 @@ impl Period {
         self.until
     }
 
-    /// The same period, but from the start of the record.
+    /// The same period without its lower bound.
     pub(crate) fn without_start(self) -> Period {
         Period { since: 0, ..self }
     }
@@ -54,13 +54,14 @@ impl Period {
         self.since <= time && self.until.is_none_or(|until| time <= until)
     }
 
-    /// The time to which a search prefers its matches to be near, in Unix microseconds.
+    /// If a search has too many matches, it keeps those nearest to this time, in Unix microseconds. Without `around` it
+    /// is `u64::MAX`, which keeps the newest.
     pub(super) fn focus_us(self) -> u64 {
         self.around.map_or(u64::MAX, |time| time.saturating_mul(1_000))
     }
 
-    /// Keeps the `limit` preferred items, and returns whether there were more. The items must be in the order of their
-    /// times, which are Unix microseconds.
+    /// Keeps the `limit` items nearest to `around`, or else the newest, and returns whether any were dropped. The items
+    /// must be sorted by `time_us`, in Unix microseconds.
     pub(crate) fn keep_preferred<T>(self, items: &mut Vec<T>, limit: usize, time_us: impl Fn(&T) -> u64) -> bool {
         let distance = |index: usize| time_us(&items[index]).abs_diff(self.focus_us());
         let excess = items.len().saturating_sub(limit);
@@ -103,7 +104,8 @@ impl Moment {
         }
     }
 
-    /// The text with which a node reads the same moment.
+    /// Formats this moment as a query parameter for the node. A time of day is sent without its date, so that the node
+    /// also treats it as one.
     pub(crate) fn to_parameter(self) -> String {
         let text = self.to_string();
         match self {
@@ -112,7 +114,7 @@ impl Moment {
         }
     }
 
-    /// A time of day means its latest occurrence.
+    /// Parses an age such as `10m`, a UTC timestamp, or a time of day, which means its latest occurrence.
     fn parse(text: &str, now_ms: u64) -> Option<Moment> {
         if !text.contains(':') {
             return humantime::parse_duration(text).ok().map(Moment::Age);

@@ -179,7 +179,8 @@ impl Ring {
         *last_us = time_us;
     }
 
-    /// The preferred matches, oldest first. They are more than the limit if that many exist.
+    /// The matches nearest to the search's `around` time, or else the newest, in order of time. Returns up to one more
+    /// than the limit, so that the caller can detect truncation.
     fn find(&self, search: &Search) -> Vec<(u64, Note<'_>)> {
         let (period, mut found) = (search.period, Vec::new());
         let focus_us = period.focus_us();

@@ -9,14 +9,14 @@ use hashbrown::HashTable;
 
 use crate::codec::to_usize;
 
-/// What a room takes besides its key: a `Room`, its place in the hash table, and the spare capacity of both.
+/// The memory of a room besides its key: a `Room`, its entry in the hash table, and the spare capacity of both.
 const ROOM_BYTES: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Room {
     start: usize,
     len: u32,
-    /// The count of live records; 0 for an unused number.
+    /// The room's count of live records; 0 if this room number is unused.
     records: u32,
 }
 

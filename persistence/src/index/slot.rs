@@ -14,7 +14,7 @@ use crate::{Retention, checkpoint::SlotState, codec::to_usize, frame::Header};
 
 /// How far the clocks of two nodes may differ without a gap appearing in a backfilled room.
 const CLOCK_SKEW_MS: u64 = 10_000;
-/// The memory of a record's entry.
+/// The bytes of memory that one record takes in the index.
 const ENTRY_BYTES: usize = 16;
 
 /// The live records and the state of a slot.
@@ -181,7 +181,8 @@ impl Slot {
         self.remove_through(&Vec::from_iter(through), segments);
     }
 
-    /// The number and size of each expendable room that has several records, and more than `bytes` in them.
+    /// The room number and the size of each room that has several records, exceeds `bytes`, and may be shortened when
+    /// memory is short (`Retention::is_expendable`).
     pub(crate) fn rooms_above(&self, retention: &dyn Retention, bytes: u64) -> Vec<(u32, u64)> {
         let mut sizes = vec![0; self.rooms.bound()];
         self.entries.ascending(0, None).for_each(|entry| sizes[to_usize(entry.room)] += self.header(&entry).size());
@@ -189,7 +190,8 @@ impl Slot {
         (0..).zip(sizes).filter(|(room, size)| *size > bytes && can_shrink(*room)).collect()
     }
 
-    /// Removes the first records of each expendable room, until it has at most `bytes_max` or one record.
+    /// Removes the oldest records of each room that `Retention::is_expendable` selects, until the room has at most
+    /// `bytes_max` bytes or only one record.
     pub(super) fn shorten(&mut self, retention: &dyn Retention, bytes_max: u64, segments: &mut Segments) {
         let mut through = vec![None; self.rooms.bound()];
         for (room, mut size) in self.rooms_above(retention, bytes_max) {

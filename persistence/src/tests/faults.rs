@@ -108,7 +108,7 @@ fn a_confirmed_write_survives_a_kill_and_triggers_no_early_sync() {
         store.confirm_written(move |is_written| reply.send(is_written).unwrap());
         confirmed
     };
-    // The syncer commits once when its thread starts, which this confirmation awaits.
+    // The sync thread commits once when it starts. Wait for that here, so that it cannot commit the later writes.
     assert!(written(1).recv_timeout(TIMEOUT).unwrap() && confirm(&store));
     assert!((2..=50).all(|n| written(n).recv_timeout(TIMEOUT).unwrap()));
     assert_eq!((offsets(&rig.killed().open().store).len(), store.stats().appended_records), (50, 1));

@@ -1,8 +1,8 @@
 //! Holds back the acknowledgements of publishes until this node's store has written or synced their frames.
 //!
 //! Invariants:
-//! - A shard has one confirmation of each stage pending for all its slots. The replies that arrive meanwhile share the
-//!   next one.
+//! - A shard has at most one request for the store's confirmation pending per `WriteStage`, for all its slots. The
+//!   replies that are held meanwhile share the next request.
 //! - A confirmation holds one reply per publish, however often that is resent, so the publishers' queues bound it.
 
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub(crate) struct DurableReplies {
     durable: Waiting,
 }
 
-/// The replies that wait for one stage.
+/// The replies to publishers that are held until the store confirms one `WriteStage` (written or synced).
 #[derive(Debug, Default)]
 struct Waiting {
     /// The id of the pending [`Output::Confirm`], and the replies that it covers.
@@ -62,7 +62,7 @@ impl DurableReplies {
     pub(crate) fn take(&mut self, id: u64, outputs: &mut Outputs) -> impl Iterator<Item = HeldReply> + use<> {
         let mut replies = Vec::from_iter(self.written.take(id, WriteStage::Written, outputs).into_values());
         replies.extend(self.durable.take(id, WriteStage::Durable, outputs).into_values());
-        // A shard reuses the numbers of its requests, so those are in any order.
+        // Sort by log position, because shards reuse their request numbers, so the order of the map keys means nothing.
         replies.sort_by_key(|reply| (reply.slot, reply.position.n));
         replies.into_iter()
     }

@@ -40,7 +40,7 @@ pub(crate) struct Liveness {
     former_members: FormerMembers,
     /// When data last arrived from each peer.
     last_seen: BTreeMap<NodeId, Instant>,
-    /// When data last ended a silence of a linked peer that was as long as a [`LONG_PAUSE`].
+    /// Per linked peer: when its data last arrived after a silence of more than [`LONG_PAUSE`].
     long_silence_ended: BTreeMap<NodeId, Instant>,
     /// When this node last resumed from a pause.
     resumed_at: Option<Instant>,
@@ -116,13 +116,14 @@ impl Liveness {
         *seen = at.max(*seen);
     }
 
-    /// Counts any bytes from a linked peer as a heartbeat. `last_received` returns when the last ones arrived.
+    /// Counts any bytes from a linked peer as a heartbeat. `last_received` returns when a peer's bytes last arrived.
     pub(crate) fn note_traffic(&mut self, last_received: impl Fn(NodeId) -> Option<Instant>) {
         let arrivals = Vec::from_iter(self.linked().filter_map(|node| Some((node, last_received(node)?))));
         arrivals.into_iter().for_each(|(node, at)| self.note_seen(node, at));
     }
 
-    /// Whether the messages that arrive from `node` now may have waited in its link through a partition.
+    /// Whether `node` has just ended a long silence. The messages that arrive from it now may be stale, because they
+    /// may have been queued in the link throughout a network partition.
     pub(crate) fn follows_long_silence(&self, node: NodeId, now: Instant) -> bool {
         self.long_silence_ended.get(&node).is_some_and(|at| now < *at + RETRY)
     }

@@ -165,7 +165,7 @@ impl Outputs {
         }
     }
 
-    /// Whether a gap notice waits for the next tick.
+    /// Whether a notification that a room's members may have missed messages is held back until the next tick.
     pub(crate) fn has_gaps(&self) -> bool {
         !self.gaps.is_empty()
     }

@@ -141,7 +141,8 @@ impl Stores {
         had_failed != self.has_failed() || (had_failed && self.failing_ticks.is_multiple_of(REPEAT_TICKS))
     }
 
-    /// Whether ticks count the duration of a failure, here or at a peer.
+    /// Whether this node's store or a peer's is failing, or was at the last tick. Periodic ticks must then continue,
+    /// because the duration of a failure is counted in ticks.
     pub(crate) fn needs_ticks(&self) -> bool {
         self.is_failing() || self.failing_ticks > 0 || self.any_has_failed()
     }

@@ -3,7 +3,7 @@
 //! Ticks and heartbeats move towards multiples of their intervals in wall time. The heartbeats of nodes whose clocks agree
 //! then share a wake-up, and carry each other's ACKs. A wrong clock delays neither.
 //!
-//! Invariant: ticks begin with the first view, so a node without a mesh has none.
+//! Invariant: ticks begin with the first membership view, so a node outside a cluster never ticks.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,8 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 const TICK_MS: u64 = 100;
 /// The most by which a tick comes early to approach a multiple of `TICK`.
 const TICK_SHIFT_MAX: Duration = Duration::from_millis(10);
-/// A heartbeat leaves with the first tick after this interval, or with the first after a multiple of it in wall time.
+/// A heartbeat is sent at the first tick after this interval has passed, or earlier at the first tick after the wall
+/// clock has passed a multiple of the interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_PERIOD_MS);
 const HEARTBEAT_PERIOD_MS: u64 = 250;
 /// A longer interval between two ticks means that this node was paused.
@@ -61,15 +62,16 @@ pub(crate) struct Timers {
     retries: BTreeSet<(Instant, u16)>,
 }
 
-/// When the next tick is due if no slot has work until then.
+/// When a shard's next periodic tick is due if none of its slots gets work in the meantime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum IdlePace {
-    /// As with work, because a peer may be failing.
+    /// Tick at the normal interval even without work, because a peer may be failing.
     #[default]
     Usual,
-    /// With the next heartbeat, which is at this time.
+    /// Skip ticks until the next heartbeat, which is due at this time.
     Heartbeat(Instant),
-    /// With the next sweep or input. Another shard sends the heartbeats, and wakes this one if a peer falls silent.
+    /// Skip ticks until the next input or the next sweep for expired data. Another shard sends the heartbeats, and
+    /// wakes this shard if a peer falls silent.
     Asleep,
 }
 
@@ -136,25 +138,27 @@ impl Timers {
         self.ticked.map(|at| at + TICK.saturating_sub(self.shift))
     }
 
-    /// When the first tick that a sleeping shard skips is due. `None` for any other shard.
+    /// If this idle shard is skipping its periodic ticks, when the first skipped tick is due. Otherwise `None`.
     pub(crate) fn skipped_tick(&self) -> Option<Instant> {
         self.next_tick().filter(|_| self.idle_pace == IdlePace::Asleep)
     }
 
-    /// Keeps the time that this shard has slept from counting as a pause of the node, unless it has missed its sweep.
+    /// Moves the time of the last tick forward, so that the ticks skipped while idle are not mistaken for a pause of
+    /// the process. Does nothing if the shard has also missed its periodic sweep, which is never skipped.
     pub(crate) fn forget_sleep(&mut self, now: Instant) {
         if self.ticked.is_some_and(|at| now <= at + SWEEP + LATE_TICK) {
             self.ticked = self.ticked.max(now.checked_sub(TICK));
         }
     }
 
-    /// Whether the last tick has found a peer that may be failing, or a pause of this node.
+    /// Whether the shard must tick at the normal interval even when idle, because its last tick found that a peer may
+    /// be failing, or that this node was paused.
     pub(crate) fn is_alert(&self) -> bool {
         self.ticked.is_some() && self.idle_pace == IdlePace::Usual
     }
 
-    /// When the heartbeat after the tick at `now` is due. `None` soon after a late tick, which has restarted the peers'
-    /// timeouts, so that their silence would not show yet.
+    /// When the next heartbeat after the tick at `now` is due. `None` soon after a late tick: that tick restarted the
+    /// peers' failure timeouts, so a silent peer would still look responsive.
     pub(crate) fn next_heartbeat(&self, now: Instant) -> Option<Instant> {
         let wait = Duration::from_millis(HEARTBEAT_PERIOD_MS - self.now_ms % HEARTBEAT_PERIOD_MS);
         let at = self.heartbeat_at?.min(now + wait);
@@ -210,7 +214,7 @@ impl Timers {
         if self.sweep_at.is_some_and(|at| at > now) {
             return None;
         }
-        // The sweep shares the wake-up of the node's other timers, which is at each whole second.
+        // Align the next sweep to a whole wall-clock second, so that it shares a wake-up with the node's other timers.
         let shift = Duration::from_millis(self.now_ms % 1_000);
         self.sweep_at = Some(now + SWEEP.saturating_sub(shift));
         self.sweep_turn = (self.sweep_turn + 1) % AUDIT_TURNS;

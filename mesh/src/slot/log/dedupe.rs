@@ -34,12 +34,12 @@ pub(crate) const RESENT_WINDOW: Duration = Duration::from_secs(600);
 /// The replies retained per origin shard. This exceeds the publishes that an origin can have in flight
 /// (`PENDING_MAX`), so every resend gets its reply.
 pub(crate) const RECENT_MAX: usize = 2_048;
-/// Marks the row of a refusal, in the epoch's column. The offset's column then has a retry delay, or `OTHER_REFUSAL`
-/// plus a code.
+/// A stored reply is a row `[sequence number, epoch, offset]`. This value in place of the epoch marks a refused
+/// publish. The offset's column then holds a retry delay, or `OTHER_REFUSAL` plus a code.
 const REFUSED: u64 = u64::MAX;
 const OTHER_REFUSAL: u64 = 1 << 32;
 
-/// The node, shard and generation of an origin.
+/// Identifies the sender of a publish: its node, its shard, and the generation (the run) of that node's process.
 type Source = (NodeId, u8, u64);
 
 /// The result of checking a publish for duplicates before it gets an offset.
@@ -127,7 +127,7 @@ impl Origins {
         self.resent.record(&source_of(origin), publish, (now, now + RESENT_WINDOW));
     }
 
-    /// The publishes recorded by `record_resent`.
+    /// The publishes that may also be in another epoch's log, with their positions, as `record_resent` recorded them.
     pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Position)> {
         let publishes = self.resent.iter();
         publishes

@@ -85,7 +85,8 @@ impl Limits {
         self.retention.as_ref().is_some_and(|retention| retention.syncs(room) && retention.keep(room).size > 0)
     }
 
-    /// The stage that a publish's write must reach before it is acknowledged. `is_alone` means without a replica.
+    /// Whether the store must have written or synced a publish to `room` before it is acknowledged; `None` if neither.
+    /// `is_alone` means that the slot has no replica.
     pub(crate) fn awaited_stage(&self, room: &RoomKey, is_alone: bool) -> Option<WriteStage> {
         if self.syncs(room) {
             return Some(WriteStage::Durable);
@@ -99,7 +100,7 @@ impl Limits {
         self.retention.as_ref().is_some_and(|retention| retention.is_store_only(room))
     }
 
-    /// See [`Retention::is_evictable`].
+    /// Whether memory pressure may evict the in-memory state of `room`. See [`Retention::is_evictable`].
     pub(crate) fn is_evictable(&self, room: &RoomKey) -> bool {
         self.retention.as_ref().is_some_and(|retention| retention.is_evictable(room))
     }

@@ -50,8 +50,8 @@ pub trait Retention: Debug + Send + Sync {
         false
     }
 
-    /// Whether [`Slots::trim_rooms`](crate::slot::Slots::trim_rooms) may evict the record of `room` while it retains
-    /// frames. Those stay readable, but a read from an old position may then report a gap although none exists.
+    /// Whether [`Slots::trim_rooms`](crate::slot::Slots::trim_rooms) may evict the in-memory state of `room` while the
+    /// room has stored frames. The frames stay readable, but a read from an old position may then report a false gap.
     fn is_evictable(&self, _room: &RoomKey) -> bool {
         false
     }

@@ -12,7 +12,7 @@ use crate::wire::term::{Known, TermId};
 
 /// The number of terms remembered. A replica whose log ends before all of them is backfilled from scratch.
 const MAX: usize = 64;
-/// The term number of offsets that were skipped.
+/// A placeholder term number for the offsets that a log skipped when it was resumed from saved state.
 const SKIPPED: u32 = u32::MAX;
 
 /// The offsets that a log skipped when it was resumed. A disk that has frames there continued the same saved state

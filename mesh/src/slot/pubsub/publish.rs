@@ -6,8 +6,8 @@
 //! 4. The owner commits the frame: it passes it to the subscribed nodes, the store and its own shards, and then replies
 //!    to the publisher.
 //!
-//! An owner without a replica skips step 3, and replies once its store has written the frame. In a room that syncs, the
-//! reply waits until the owner's disk has synced it.
+//! An owner without a replica skips step 3, and replies once its store has written the frame. In a room that is
+//! configured to sync, the reply waits until the frame is synced to the owner's disk.
 //!
 //! Invariants:
 //! - A publish gets exactly one reply: its position or a refusal.
@@ -374,8 +374,9 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     }
 }
 
-/// Sends a publisher the result of its publish. An acknowledgement waits until the frame's write has reached
-/// `stage`. A merged frame must be durable, because its sender then deletes its own durable copy.
+/// Sends a publisher the result of its publish. An acknowledgement waits until the store's write has reached `stage`. A
+/// frame that another node resends to merge two epochs always waits for the sync, because that node then deletes its
+/// own durable copy.
 fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, stage: Option<WriteStage>, cx: &mut Context) {
     let is_merged = matches!(to, Waiter::Remote { node, shard: MERGED, .. } if node != cx.config.node);
     let stage = if is_merged { Some(WriteStage::Durable) } else { stage };

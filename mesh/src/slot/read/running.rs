@@ -69,7 +69,7 @@ impl Reads {
         self.running.contains_key(&read)
     }
 
-    /// Whether a read can time out, or waits for its retry.
+    /// Whether periodic ticks are needed, because a history read is running and may time out, or awaits a retry.
     pub(crate) fn needs_ticks(&self) -> bool {
         !self.running.is_empty() || !self.retries.is_empty()
     }

@@ -149,7 +149,7 @@ impl Backfill {
         }
     }
 
-    /// Whether a slot waits to request its next page.
+    /// Whether periodic ticks are needed, because a slot is waiting to request the next page of its backfill.
     pub(crate) fn needs_ticks(&self) -> bool {
         self.requests.has_waiting()
     }
@@ -267,7 +267,8 @@ impl Backfill {
         self.continue_backfill(number, terms, cx);
     }
 
-    /// Records the store's reply to [`Output::Confirm`]. A confirmed replica reports that it is in sync.
+    /// Records the store's reply to [`Output::Confirm`]. If the backfilled data is durable, this replica schedules the
+    /// ack that reports it as in sync.
     pub(crate) fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool, terms: &mut Terms, cx: &mut Context) {
         let copy = terms.as_replica_mut(slot);
         if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {

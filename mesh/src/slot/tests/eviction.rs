@@ -61,7 +61,8 @@ fn the_replies_to_an_origin_that_has_stopped_publishing_or_departed_are_forgotte
     assert_eq!(entries(&world), 0, "the node has departed");
 }
 
-/// Keeps every room for a day. Only the records of the rooms of a shop's orders may be evicted.
+/// A test policy that retains every room's messages for a day, and lets only the rooms for a shop's orders be evicted
+/// from memory.
 #[derive(Debug)]
 struct Orders;
 
@@ -75,8 +76,8 @@ impl Retention for Orders {
     }
 }
 
-/// Three nodes, and 42 rooms in one slot of the first node. All but the last room have a message, and all but the first
-/// are evictable.
+/// Builds three nodes, and 42 rooms in one slot of the first node. All but the last room have a message, and all but
+/// the first room are evictable.
 fn with_orders() -> (World, Vec<RoomKey>) {
     let mut world = World::of(3, &Limits { retention: Some(Arc::new(Orders)), ..Limits::default() });
     let rooms = [vec![room_of(0, 3)], neighbours(&room_of(0, 3), 41)].concat();

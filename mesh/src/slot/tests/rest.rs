@@ -63,7 +63,8 @@ fn a_node_that_a_new_slot_does_not_concern_receives_its_term_with_the_next_heart
     assert_eq!(knowing(&world), 6);
 }
 
-/// A cluster of three with a room at rest, whose owner is node 0. Returns the room's replica too.
+/// Builds a cluster of three with a room that node 0 owns and that has been idle for 10 s. Also returns the room and
+/// the index of its replica.
 fn at_rest() -> (World, RoomKey, usize) {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.publish_and_settle(0, &room, "x");

@@ -1,4 +1,4 @@
-//! What the nodes know about themselves, and the request with which one node collects that.
+//! Each node's report on its own health, and the request with which one node collects its peers' reports.
 //!
 //! Invariant: the reply is JSON whose fields are all optional, so that releases can differ in them.
 
@@ -28,22 +28,23 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how long a crash and an exception are reported, in milliseconds.
 const CRASH_MS: u64 = 300_000;
 const EXCEPTION_MS: u64 = 60_000;
-/// The most trace entries that are read for crashes or exceptions, and the most different ones that are reported.
+/// `ENTRIES_MAX` limits the trace entries that are read to find crashes or exceptions. `FAULTS_MAX` limits the distinct
+/// crashes or exceptions that are reported.
 const ENTRIES_MAX: usize = 200;
 const FAULTS_MAX: usize = 3;
 
-/// All that decides the health of a cluster.
+/// All the input from which the cluster's problems are derived.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Facts {
-    /// Those of the queried node.
+    /// The health report of the node that received the status request.
     pub(crate) own: NodeFacts,
-    /// The other nodes that are not down, by name.
+    /// The name and the reply of each other node that is not down.
     pub(crate) peers: Vec<(String, Reply)>,
     pub(crate) cluster: ClusterReport,
     pub(crate) workers: WorkersReport,
 }
 
-/// The result of the request to one peer.
+/// The result of requesting one peer's health report.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Reply {
@@ -53,28 +54,28 @@ pub(crate) enum Reply {
     Silent,
 }
 
-/// What one node knows about itself.
+/// One node's report on its own health.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeFacts {
     pub(super) node: String,
-    /// The failed checks of its readiness probe, apart from those that the fields below replace.
+    /// The checks of the node's readiness probe that fail.
     pub(super) failed: Vec<Check>,
-    /// Which expected nodes it misses.
+    /// A description of the expected nodes that this node lacks, if any.
     pub(super) missing_nodes: Option<String>,
-    /// Which instances lack links of running workers.
+    /// A description of the nodes to which running workers have no link, if any.
     pub(super) unlinked_workers: Option<String>,
     pub(super) is_distant: bool,
-    /// Why it withholds old events.
+    /// Why the node hides its old stored events from clients, if it does: they may have been erased while it was down.
     pub(super) withheld: Option<String>,
-    /// The paths of its application's further Socket.IO servers.
+    /// The paths of the application's additional Socket.IO servers, which Starling does not serve.
     pub(super) further_servers: BTreeSet<String>,
     pub(super) crashes: Vec<Fault>,
     pub(super) lost_instances: Vec<Fault>,
     pub(super) exceptions: Vec<Fault>,
 }
 
-/// A recent entry of the trace.
+/// A recent crash, lost instance or exception, taken from the node's trace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Fault {
     /// In Unix milliseconds.
@@ -110,7 +111,7 @@ impl Facts {
         let (peers_checks, failed): (Vec<_>, _) =
             readiness.checks.into_iter().filter(|check| !check.ok).partition(|check| check.name == "peers");
         let replied = cluster.members.iter().filter(|member| member.connections.is_some());
-        // The queried node is the one without a link.
+        // The queried node is the only replying member that is absent from `links`, which lists its links to its peers.
         let (peers, own): (Vec<_>, Vec<_>) =
             replied.map(|it| it.node.clone()).partition(|name| cluster.links.iter().any(|link| link.node == *name));
         let own = NodeFacts {
@@ -122,7 +123,7 @@ impl Facts {
         Facts { own, peers: peers.into_iter().map(|name| (name, Reply::Unsupported)).collect(), cluster, workers }
     }
 
-    /// The facts of each node that has sent some, beginning with the queried node.
+    /// The health report of each node that has provided one, beginning with the queried node.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &NodeFacts> {
         let peers = self.peers.iter().filter_map(|(_, reply)| match reply {
             Reply::Facts(facts) => Some(&**facts),
@@ -147,7 +148,7 @@ fn recent(node: &NodeState, kind: Kind, period_ms: u64) -> Vec<Entry> {
     node.trace.search(&Search { kind: Some(kind), period, limit: ENTRIES_MAX, ..Search::default() }).entries
 }
 
-/// This node's reply to a request of [`KIND`].
+/// This node's reply to a peer's request for its `NodeFacts`, as JSON.
 pub(crate) fn reply(node: &NodeState) -> Vec<u8> {
     json(&NodeFacts::of(node))
 }

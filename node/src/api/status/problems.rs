@@ -69,7 +69,8 @@ impl Severity {
             | Kind::WorkerOverloaded
             | Kind::SingleCopy
             | Kind::Unsafe => Severity::Failure,
-            // Separate workers may wait for a healthy cluster before they start.
+            // `NoWorker` is only a warning, because separately deployed workers may wait for a healthy cluster before
+            // they start.
             Kind::NoWorker
             | Kind::NodeLingering
             | Kind::WorkerBehind
@@ -98,8 +99,8 @@ impl Problem {
         self.severity == Severity::Failure
     }
 
-    /// Whether the metric of `node` counts this problem under `kind`. It leaves out what a peer counts itself, so that
-    /// an alert fires for the node concerned.
+    /// Whether the metric `starling_problems` on `node` counts this problem under `kind`. A problem that a peer counts
+    /// in its own metric is left out, so that an alert fires only for the affected node.
     pub(super) fn is_counted_at(&self, node: &str, kind: Kind) -> bool {
         let is_seen_only_by_peers =
             matches!(kind, Kind::NodeDown | Kind::LinkDown | Kind::NodeSilent | Kind::NotExamined);
@@ -110,7 +111,7 @@ impl Problem {
 /// Lists the problems of a cluster: the failures, and then the warnings.
 pub(crate) fn list(facts: &Facts) -> Vec<Problem> {
     let Facts { own, cluster, workers, .. } = facts;
-    // Each node has its own view of these two, and the views rarely differ.
+    // Report missing nodes and unlinked workers only as the queried node sees them, because the nodes rarely disagree.
     let view = [(Kind::NodesMissing, &own.missing_nodes), (Kind::WorkersUnlinked, &own.unlinked_workers)];
     let view = view.into_iter().filter_map(|(kind, why)| Some(Problem::new(kind, Some(&own.node), why.clone()?)));
     let mut problems = Vec::from_iter(view);
@@ -135,10 +136,11 @@ fn of_node(facts: &NodeFacts, cluster: &ClusterReport) -> Vec<Problem> {
     let place = if cluster.members.len() > 1 { format!(" (on {node})") } else { String::new() };
     let is_waiting = failed.iter().any(|check| check.name == "joined");
     let of_check = |Check { name, why, .. }: &Check| match (name.as_str(), why) {
-        // `of_links` reports this problem with its reason.
+        // Skip the failed `workers` check, because `of_links` reports the same problem with its reason.
         ("workers", _) => None,
         ("listening", _) if is_waiting => None,
-        // A draining node fails its probe before its peers see it as draining.
+        // A draining node fails its readiness probe before its peers see it as draining. Report it here only until
+        // then.
         ("not_draining", _) => cluster.is_alive(node).then(|| (Kind::NodeDraining, format!("{node} is draining"))),
         ("not_lingering", _) => Some((Kind::NodeLingering, format!("{node} finishes its clients before it stops"))),
         ("store_open", Some(why)) => Some((Kind::StoreClosed, format!("{node} cannot write history: {why}"))),
@@ -215,8 +217,8 @@ fn of_worker(worker: &Worker) -> impl Iterator<Item = Problem> {
     refusing.into_iter().chain(late).map(|(kind, text)| Problem::new(kind, worker.instance(), text))
 }
 
-/// The problem, if the cluster cannot safely lose a node. A cluster of one or two nodes never can, so it reports none.
-/// A cluster of three from which a node has left reports it, because a rolling restart must then pause.
+/// Returns a problem if the cluster cannot safely lose a node. A cluster of one or two nodes never can, so it gets
+/// none. A cluster of three from which a node has left does get the problem, because a rolling restart must then pause.
 fn of_safety(cluster: &ClusterReport, has_other_failure: bool) -> Option<Problem> {
     let alive = cluster.members.iter().filter(|member| member.state == MemberState::Alive).count();
     let left = cluster.members.iter().filter(|member| member.state != MemberState::Alive && member.left).count();
@@ -225,11 +227,12 @@ fn of_safety(cluster: &ClusterReport, has_other_failure: bool) -> Option<Problem
         let text = format!("not safe to lose a node: {slots} slots have a single copy");
         return Some(Problem::new(Kind::SingleCopy, None, text));
     }
-    // Another failure is usually the reason.
+    // Omit this problem if there is another failure, which is usually its cause.
     (!has_other_failure).then(|| Problem::new(Kind::Unsafe, None, format!("not safe to lose a node: {why}")))
 }
 
-/// The recent crashes, lost instances and exceptions. Every node records the same crash, so a crash names no node.
+/// The problems for recent worker crashes, lost instances and exceptions. A crash names no node, because every node
+/// records the same crash.
 fn of_faults(all: &Facts) -> Vec<Problem> {
     let problem =
         |kind, node, facts::Fault { time, text }| Problem { time: Some(time), ..Problem::new(kind, node, text) };

@@ -6,25 +6,25 @@ use serde::Serialize;
 
 use crate::{links::directory::WorkersReport, state::application::lingering::LingeringReport};
 
-/// One worker, over all nodes.
+/// The status of one worker, merged from the reports of all nodes that it is linked to.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Worker {
     pub(crate) id: String,
     pub(crate) name: String,
-    /// `active` only if it is that at every node.
+    /// The worker's state. It is `active` only if every linked node reports `active`.
     pub(crate) state: String,
-    /// The nodes that it is linked to.
+    /// The number of nodes that the worker is linked to.
     pub(crate) links: usize,
-    /// The names of those nodes by how the link travels: `local`, `quic` or `tcp`.
+    /// The names of the linked nodes, grouped by the link's transport: `local`, `quic` or `tcp`.
     pub(crate) transports: BTreeMap<String, Vec<String>>,
     pub(crate) connections: usize,
-    /// How long its event loop has been blocked, at the node that it has been linked to for longest.
+    /// How long the worker's event loop has been blocked: the longest time that any node reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) blocked_ms: Option<u64>,
-    /// The new clients that it has refused in a row, if it evidently refuses all.
+    /// How many new clients the worker has refused in a row, summed over the nodes at which it seems to refuse all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) refusing: Option<u64>,
-    /// How long a client's packet waits for it, at the node where that takes longest.
+    /// The queueing delay of a client's packet for this worker: the longest that any node reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) wait_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,7 +63,7 @@ impl Worker {
         Duration::from_millis(self.wait_ms.unwrap_or(0))
     }
 
-    /// The node that supervises it, if one does.
+    /// The name of the node that supervises this worker's process, if any.
     pub(crate) fn instance(&self) -> Option<&str> {
         self.transports.get("local")?.first().map(String::as_str)
     }

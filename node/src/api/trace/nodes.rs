@@ -22,7 +22,8 @@ static SEARCHES: Semaphore = Semaphore::const_new(1);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// The reply is an `Excerpt`. A node of 0.7.0 sends the aliases if the filter has a room.
+    /// Searches the peer's trace; the reply is an `Excerpt`. A node of 0.7.0 sends this variant and the next under
+    /// their serde aliases if the filter has a room.
     #[serde(alias = "SearchRoom")]
     Search(Search),
     /// The reply is [`Polled`].

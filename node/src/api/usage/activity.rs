@@ -61,7 +61,7 @@ impl ActivityPoint {
     fn add(&mut self, other: ActivityPoint) {
         self.traffic.time = other.traffic.time;
         self.traffic.add(other.traffic);
-        // Each worker reports the same times to every node.
+        // Take the maximum instead of the sum, because each worker reports the same times to every node.
         self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
         self.utilization = self.utilization.into_iter().chain(other.utilization).reduce(f64::max);
         self.departures.extend(other.departures);
@@ -122,7 +122,8 @@ pub(super) fn own(node: &NodeState, steps: Steps) -> Vec<ActivityPoint> {
     steps.intervals().map_while(point).collect()
 }
 
-/// The traffic of all runs but those in `except`. `keeper` is a peer whose copies reach back further than this node's.
+/// The stored copies of other node processes' traffic statistics, apart from the processes in `except`. They come from
+/// the peer `keeper`, whose copies reach further back, if it is given and replies, and otherwise from this node.
 async fn copies(node: &NodeState, keeper: Option<NodeId>, steps: Steps, except: Vec<Run>) -> Vec<Traffic> {
     if let Some(keeper) = keeper {
         let request = serde_json::to_vec(&PeerRequest::Copies { steps, except: except.clone() }).unwrap_or_default();

@@ -56,7 +56,8 @@ pub(crate) struct ReplayedEvent {
 }
 
 impl ReplayedEvent {
-    /// `sent_names` are those that clients have received, and `configured` all in `replay.events` and `replay.retain`.
+    /// Reports on the configured name `event`. `sent_names` are the event names that clients have received, and
+    /// `configured` are all names in `replay.events` and `replay.retain`.
     fn new(event: &str, active: bool, sent_names: &[&String], configured: &[&String]) -> ReplayedEvent {
         let sent = sent_names.iter().any(|name| *name == event);
         let is_similar = |name: &&&String| !sent && !configured.contains(name) && is_misspelling(event, name);
@@ -94,7 +95,8 @@ pub(super) fn own(node: &NodeState, total: bool) -> (u64, ByName) {
     })
 }
 
-/// The longest period, the events of all nodes that reply, and the names of the other nodes.
+/// Collects the event statistics of the cluster. Returns the longest period that any node covers, in seconds, the
+/// totals by event name, and the names of the nodes that did not reply.
 async fn of_cluster(node: &NodeState, total: bool) -> (u64, ByName, Vec<String>) {
     let (peers, missing_nodes) = request_all::<(u64, ByName)>(node, &PeerRequest::Events { total }).await;
     let (mut seconds, mut sums) = own(node, total);

@@ -1,4 +1,5 @@
-//! What a node sends to its peers, so that they can report its clients and its traffic when it has gone.
+//! Sends a node's client count and traffic statistics to its peers, so that they can report both after the node has
+//! gone.
 //!
 //! Invariant: a node sends nothing while neither its traffic nor the cluster changes.
 
@@ -14,14 +15,16 @@ use crate::{
     state::{NodeState, departures::ClientCount, shutdown::Urgency, view::running_peers},
 };
 
-/// A node with more peers than this sends its updates less often than every second.
+/// About how many traffic updates a node sends per second, to all peers together. In a cluster of this size or more,
+/// each peer gets its update less often than every second.
 const UPDATES_PER_SECOND: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Update {
     #[serde(flatten)]
     count: ClientCount,
-    /// The sender's latest intervals, oldest first. They overlap with those of its previous update.
+    /// The sending node's traffic in its latest intervals, oldest first. The intervals overlap with those of its
+    /// previous update.
     #[serde(default)]
     traffic: Vec<Traffic>,
 }
@@ -41,7 +44,8 @@ pub(super) fn review_peers(node: &NodeState, now: u64) {
     node.metrics.recent.peers.review(alive.map(|peer| (peer.node.0, peer.generation)), now);
 }
 
-/// Sends updates, and one at once when the node begins to stop. Returns only if the node has no cluster.
+/// Sends this node's client count and traffic to its peers whenever they change, and at once when the node begins to
+/// stop. Returns only if the node has no cluster.
 pub(super) async fn share(node: &NodeState) {
     tokio::select! {
         () = share_changes(node, false) => return,
@@ -67,7 +71,8 @@ async fn share_changes(node: &NodeState, is_stopping: bool) {
     }
 }
 
-/// The traffic of the last `seconds`, and a sample that changes whenever there is something new in it.
+/// This node's traffic in the last `seconds`, and the newest sample without its times. The caller compares that sample
+/// to detect a change.
 fn latest_traffic(node: &NodeState, seconds: u64, is_stopping: bool) -> (Vec<Traffic>, Sample) {
     // The peers count all clients of a stopping instance as closed when it leaves, so omit its closes here.
     let hides_closes = is_stopping && node.settings().config.has_application();

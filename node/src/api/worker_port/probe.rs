@@ -18,12 +18,13 @@ use crate::{config::HeldKey, files::tls_pair::provider};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A client for the worker ports of other instances.
+/// A TLS client that checks whether another instance with the cluster's secret listens on a worker port.
 #[derive(Clone)]
 pub(crate) struct PeerProbe {
     connector: TlsConnector,
     own: CertificateDer<'static>,
-    /// The distance from the mesh's port to the worker port, which identical instances share.
+    /// The worker port's number minus the mesh port's number, which is the same on all identically configured
+    /// instances.
     port_offset: u16,
 }
 
@@ -38,7 +39,8 @@ impl PeerProbe {
         Ok(PeerProbe { connector: Arc::new(config).into(), own, port_offset })
     }
 
-    /// Whether a peer proves the secret at the worker port that belongs to this address of the `mesh`.
+    /// Whether another instance with the cluster's secret completes a TLS handshake on the worker port that corresponds
+    /// to the mesh address `mesh`.
     pub(crate) async fn finds_peer(&self, mesh: SocketAddr) -> bool {
         let handshake = async {
             let tcp = TcpStream::connect((mesh.ip(), mesh.port().wrapping_add(self.port_offset))).await?;
@@ -49,7 +51,7 @@ impl PeerProbe {
     }
 }
 
-/// Accepts a certificate that ends in a tag of one of these keys.
+/// Accepts a certificate whose signature field holds an HMAC tag made with one of these keys.
 #[derive(Debug)]
 struct Tags([hmac::Key; 2]);
 

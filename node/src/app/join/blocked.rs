@@ -1,6 +1,7 @@
 //! Finds a listed peer that proves the cluster's secret over TCP, but is silent on UDP.
 //!
-//! An instance that served beside such a peer would split the rooms. An address that is silent on both may be stale.
+//! An instance that began to serve without such a peer would split the rooms. An address that is silent on both TCP and
+//! UDP is ignored, because it may be stale.
 
 use std::{cell::Cell, future::pending, net::SocketAddr, time::Duration};
 
@@ -12,15 +13,15 @@ use crate::{
     state::{NodeState, peers::Census},
 };
 
-/// The pause before each round of probes. The usual join has ended before the first.
+/// The pause before each round of TCP connection attempts to silent peers. A normal join ends before the first round.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The mesh address of such a peer in the last round.
+/// The mesh address of a peer that replied over TCP but not over UDP in the last round of checks, if any.
 #[derive(Debug, Default)]
 pub(super) struct BlockedPeer(Cell<Option<SocketAddr>>);
 
 impl BlockedPeer {
-    /// Probes the listed addresses that are silent on UDP. Never returns.
+    /// Repeatedly tries a TLS handshake over TCP with each seed address that is silent on UDP. Never returns.
     pub(super) async fn watch(&self, node: &NodeState, probe: Option<&PeerProbe>) {
         let Some(probe) = probe else { return pending().await };
         loop {
@@ -31,7 +32,8 @@ impl BlockedPeer {
         }
     }
 
-    /// Describes the peer, unless it has replied on UDP since.
+    /// An error message about the peer that replies only over TCP. `None` if there is none, or it has since replied on
+    /// UDP.
     pub(super) fn problem(&self, census: &Census) -> Option<String> {
         let address = self.0.get().filter(|address| census.silent().contains(address))?;
         let (host, port) = (address.ip(), address.port());

@@ -1,8 +1,9 @@
 //! A shard's share in receiving the packets of other nodes.
 //!
 //! A slot belongs to the same shard on every node that has as many shards, so the reply to a frame usually returns to
-//! the shard that handled the frame. That shard therefore waits for the next packet itself. So does a shard whose thread
-//! has read a carried link, because the next packet is likely to continue that link.
+//! the shard that handled the frame. That shard therefore waits for the next packet itself. So does a shard whose
+//! thread has just read from a worker's link that runs over the mesh, because the next packet is likely to continue
+//! that link.
 
 use std::{collections::VecDeque, future::pending};
 
@@ -38,8 +39,8 @@ impl Packets {
         }
     }
 
-    /// Receives while the shard sleeps, so that only a packet that fills its mailbox costs a turn. Never completes.
-    /// Cancel safe.
+    /// Receives the mesh's UDP packets while the shard is idle. The shard's event loop runs again only if a packet puts
+    /// a message in its mailbox. Never completes. Cancel safe.
     pub(super) async fn listen(&mut self) {
         let Some(receiver) = &mut self.receiver else { return pending().await };
         loop {

@@ -28,7 +28,7 @@ const HOME: LinkId = (0, 0);
 const CARRIED: LinkId = (1, 0);
 /// This many frames fill the window of a stream several times.
 const BURST: u32 = 400;
-/// A sender whose operations never reach node 1.
+/// The id of a simulated worker whose operations never reach node 1.
 const UNREACHABLE: u64 = 7;
 
 /// A worker of node 0 with a carried link to node 1.
@@ -38,7 +38,7 @@ struct Scene {
     now: Ms,
     own_replies: Vec<u32>,
     peer_replies: Vec<u32>,
-    /// The first frames of the carried link, if they are more than a `HELLO`.
+    /// The first frames that the worker sends on its link to node 1, if the test needs more than a `HELLO`.
     opening: Option<Vec<u8>>,
 }
 
@@ -47,7 +47,7 @@ impl Scene {
         Scene::prepared(|_| {})
     }
 
-    /// Calls `prepare` before the carried link opens.
+    /// Builds the test cluster, and calls `prepare` before the worker's link to node 1 opens through node 0.
     fn prepared(prepare: impl FnOnce(&mut Scene)) -> Scene {
         simulated::begin(0, clock::now());
         let (mut network, mut links) = (Network::new(Plan::new(Scenario::Streams, 0).features), Links::default());
@@ -68,7 +68,8 @@ impl Scene {
         (0..30).for_each(|_| self.step(10));
     }
 
-    /// Runs until node 1 admits clients. Before that it ignores stamps.
+    /// Runs until node 1 admits clients. Until then, node 1 ignores the causal dependencies that are attached to
+    /// operations.
     fn admitting(mut self) -> Scene {
         self.settle();
         assert!(self.context(CARRIED).workers.is_complete());
@@ -79,20 +80,22 @@ impl Scene {
         &self.network.node(node).unwrap().context
     }
 
-    /// Makes node 0 deliver an operation that node 1 lacks.
+    /// Makes node 0 deliver an operation that node 1 never receives, so that later operations from node 0 causally
+    /// depend on it.
     fn pass_cause(&self, position: u64) {
         let mut sender = self.context(HOME).workers.causes().link(UNREACHABLE, 0, true);
         sender.collect(position);
         sender.begin_flush();
     }
 
-    /// How often node 1 has paused a link for a cause by the time that all frames have arrived.
+    /// Lets all frames arrive, and returns how often node 1 has paused a link to wait for a causally earlier operation.
     fn waits(&mut self) -> u64 {
         self.settle();
         self.context(CARRIED).metrics.worker_cause_waits.get()
     }
 
-    /// Submits a job's batch with one broadcast to node 0. It has a `place` if another node has accepted it before.
+    /// Submits an emitter's batch with one broadcast to node 0. `place` is set if another node has accepted the batch
+    /// before.
     fn submit(&self, number: u64, place: Option<Place>) {
         let mut frames = Vec::new();
         Frame::broadcast(EVERYONE, 0).encode(&mut frames);

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 struct Broadcast {
     node: usize,
-    /// False if it may wait for a history room, so that the operations of other senders can overtake it.
+    /// Whether this broadcast must precede the broadcasts that it causes. False if it may wait for a room with history,
+    /// because the operations of other senders can then overtake it.
     is_cause: bool,
-    /// For each node that has delivered it, the number of the first event that was sent afterwards.
+    /// For each node that has delivered this broadcast, the number of the first event that was sent after the delivery.
     first_effects: BTreeMap<usize, usize>,
 }
 
-/// By the number of the event.
+/// The simulation's broadcasts, keyed by event number, with the delivery data that decides whether one causally
+/// precedes another.
 #[derive(Default)]
 pub(super) struct Causality(BTreeMap<usize, Broadcast>);
 
@@ -19,7 +21,7 @@ impl Causality {
         self.0.insert(number, Broadcast { node, is_cause, first_effects: BTreeMap::new() });
     }
 
-    /// Records that a client of `node` has an event, before the event `next` is sent.
+    /// Records that a client of `node` has received event `number`. `next` is the number of the next event to be sent.
     pub(super) fn deliver(&mut self, number: usize, node: usize, next: usize) {
         self.0.entry(number).and_modify(|broadcast| _ = broadcast.first_effects.entry(node).or_insert(next));
     }

@@ -119,7 +119,7 @@ impl Ledger {
     pub(super) fn send(&mut self, source: Source, room: &str) -> usize {
         self.note(format!("{source:?} sends {} to {room:?}", self.events.len()));
         let is_broadcast = self.sessions.iter().all(|session| session.socket != room);
-        // In a causal run no worker is replaced, so each has the number of its node.
+        // A worker's number is also its node's number here, because runs that check causal order replace no worker.
         if let Source::Worker(node) | Source::Emitter(node, _) = source
             && self.features.causal
             && is_broadcast

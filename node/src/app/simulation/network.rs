@@ -55,7 +55,7 @@ struct Path {
     is_closed: bool,
     /// When `is_down` was last right.
     confirmed: Ms,
-    /// Until then, it delivers nothing.
+    /// This direction of the link delivers nothing until this simulated time.
     delayed_until: Ms,
     in_flight: Vec<Sent>,
     replies: Vec<(oneshot::Receiver<Bytes>, ReplySender)>,

@@ -144,7 +144,7 @@ impl Node {
         self.tasks.spawn_local(async move { context.workers.close().await })
     }
 
-    /// Records what the supervisor would: that a process of this node has this worker.
+    /// Registers `worker` as running in one of this node's own processes, as the real supervisor would.
     pub(super) fn supervise(&self, worker: &str) {
         self.context.application.add_worker(worker);
     }

@@ -99,7 +99,7 @@ impl Scenario {
             (Scenario::Chains, 0) => (Incident::Freeze { node }, rng.within(300..800)),
             (Scenario::Chains, 1) => (Incident::Stall { node }, rng.within(300..800)),
             (Scenario::Chains, _) => (Incident::DelayPath { from: rng.index(2) * (NODES - node), to: node }, 150),
-            // The last two scenarios concern only carried links.
+            // Leave out the last two scenarios, which apply only to worker links that run over the mesh.
             (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len() - 2)].incident(layout, rng),
         }
     }
@@ -176,7 +176,7 @@ pub(super) enum Incident {
     StallStreams {
         node: usize,
     },
-    /// One node's packets for another wait, as they do until a lost one is sent again.
+    /// Delays the packets from node `from` to node `to`, as when a lost packet has to be retransmitted.
     DelayPath {
         from: usize,
         to: usize,
@@ -252,7 +252,8 @@ pub(super) struct Features {
     pub(super) only_udp: bool,
     /// A carrier's queue for a peer overflows in a stall.
     pub(super) small_buffer: bool,
-    /// No fault is long enough to let an effect overtake its cause.
+    /// Whether the run checks causal order. Its faults are then too short to let a broadcast overtake one that caused
+    /// it.
     pub(super) causal: bool,
 }
 

@@ -67,8 +67,8 @@ impl World {
         })
     }
 
-    /// Runs traffic with the faults, and then more traffic once they affect no client. The first phase must settle by
-    /// itself, because later events would reveal a gap to the nodes.
+    /// Runs traffic with the faults, and then more traffic once the faults affect no client. The first phase must
+    /// settle before the second begins, because new events would help the nodes to detect what they have missed.
     fn run_phases(&mut self) -> Result<(), String> {
         self.settle()?;
         while !self.ledger.faults.is_empty() {

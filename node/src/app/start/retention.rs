@@ -15,8 +15,8 @@ use crate::{
 
 /// The source of the rooms' limits.
 pub(super) enum StoreRetention {
-    /// The store opens before the node's state exists, and may have to make room at once. The duration is
-    /// [`claimed_ttl`].
+    /// The rules for use during startup: the store opens before the node's state exists, and may have to free space at
+    /// once. The duration is the result of [`claimed_ttl`].
     Starting(Box<Policy>, Duration),
     Running(SharedSettings, Arc<Tombstones>),
 }
@@ -59,7 +59,9 @@ impl Retention for StoreRetention {
     }
 }
 
-/// For how long the private folder keeps events. It falls when the application's port confirms a shorter `ttl`.
+/// How long events must be kept in the store folder that `starling start` has chosen; zero without such a folder or
+/// without history. A shorter `ttl` than the previous start's applies only once the application's port shows that it is
+/// the same service.
 pub(super) fn claimed_ttl(config: &NodeConfig) -> Duration {
     config.private_store().filter(|_| config.has_history()).map_or(Duration::ZERO, Claim::ttl)
 }

@@ -21,7 +21,8 @@ const DURATION_MS: (f64, f64) = (50.0, 3_600_000.0);
 #[serde(default)]
 pub(super) struct ServerOptions {
     path: Option<String>,
-    /// These apply only if the node forwards no pages to its workers, and so cannot leave CORS to the application.
+    /// The application's allowed CORS origins. They apply only if the node forwards no HTTP requests to its workers,
+    /// and so cannot leave CORS to the application.
     origins: Option<Vec<String>>,
     max_payload: Option<f64>,
     ping_interval_ms: Option<f64>,

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - The node sends no event itself.
-//! - The rooms are compared before the second question, so that a reloaded tab hides nothing.
+//! - Room memberships are compared before the person tries the page again, because reloading a tab would hide a lost
+//!   room.
 
 mod answers;
 mod tabs;
@@ -39,7 +40,7 @@ pub(super) async fn run(node: &Context, processes: u16) -> ! {
         biased;
         () = node.shutdown.reaches(Urgency::Paced) => {}
         result = check.steps() => {
-            // The command keeps its receiver until the node has stopped.
+            // The send cannot fail, because the `check` command keeps its receiver until the node has stopped.
             let _ = run.result.send(result.unwrap_or_else(CheckResult::Undecided));
             node.shutdown.request(Urgency::Paced, "the check has ended");
         }
@@ -54,7 +55,7 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Fails with the reason why there is no verdict.
+    /// Runs the steps of `starling check` and returns the verdict. An error is the reason why no verdict is possible.
     async fn steps(&self) -> Result<CheckResult, String> {
         let mut answers = Answers::open().map_err(|error| format!("cannot read the input: {error}"))?;
         let started = timeout(START_TIMEOUT, self.wait_for_start()).await;
@@ -102,7 +103,8 @@ impl Check<'_> {
         self.node.workers.links().iter().filter(|link| link.takes_clients()).count()
     }
 
-    /// Some applications attach Socket.IO only at a request, so serving pages for a while is enough.
+    /// Waits until all processes have linked as workers, or the application has served HTTP for `ATTACH_TIME`. The
+    /// latter is enough because some applications attach Socket.IO only at their first request.
     async fn wait_for_start(&self) {
         let (application, mut pages_since) = (&self.node.application, None);
         until(|| {
@@ -130,7 +132,7 @@ impl Check<'_> {
         ))
     }
 
-    /// The class of the application's own adapter, if its broadcasts go through that.
+    /// The class name of the application's own Socket.IO adapter, if that adapter still carries its broadcasts.
     fn kept_adapter(&self) -> Option<String> {
         let adapter = self.node.application.sharing().report(Instant::now().into_std())?.adapter?;
         adapter.name.filter(|_| adapter.mode == AdapterMode::Keep)
@@ -157,7 +159,8 @@ impl Check<'_> {
         self.workers().max(self.processes.into()) > 1 && self.node.settings().config.workers.route_by.is_none()
     }
 
-    /// Repeats the first question until the answer is no, or is yes with tabs that make a valid test.
+    /// Prompts the person to try the page before the deploy, and returns whether it works. Repeats the prompt after a
+    /// yes if the open tabs do not make a valid test.
     async fn first_answer(&self, answers: &mut Answers) -> Result<bool, String> {
         loop {
             let is_yes = answers.ask(FIRST).await.ok_or("the input ended before the deploy")?;
@@ -184,7 +187,8 @@ impl Check<'_> {
         Ok(reloads.report(Some(id)).unwrap_or_default())
     }
 
-    /// Prints a note if `--resume` or `--recover` had no effect. The page has then passed only through a reconnect.
+    /// Prints a note if `--resume` or `--recover` was given but had no effect in the deploy. The check has then tested
+    /// only an ordinary reconnect.
     fn note_idle_flags(&self, summary: &DeploySummary) {
         let links = self.node.workers.links();
         if summary.resumed > 0 {

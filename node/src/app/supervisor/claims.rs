@@ -73,7 +73,8 @@ pub(super) struct Grant {
 #[derive(Default)]
 pub(super) struct Claims(Mutex<Vec<Weak<Grant>>>);
 
-/// The variables by which a process recognizes the node's ports. `previous` is the port of its predecessor.
+/// The environment variables that give an application process the node's URL, a port that the node holds for it, and
+/// whether there is a cluster. `previous` is the port of the process that it replaces.
 pub(super) fn variables(
     node: &NodeState,
     previous: Option<u16>,

@@ -1,5 +1,6 @@
 //! The control connections of the workers in the application's processes: lines of text on a loopback port.
-//! `control.md` specifies them, and the requests of `claims` and `site` on the same port.
+//! `control.md` specifies these connections, and the requests on the same port that the modules `claims` and `site`
+//! handle.
 //!
 //! Invariants:
 //! - A connection belongs to the execution whose token it presents. Any other is closed.
@@ -59,19 +60,22 @@ struct Announcement {
     worker: String,
     /// Its process, if that should get the stop signal before the rest of the group.
     pid: Option<u32>,
-    /// Whether the application has no adapter, is no `cluster`, and uses neither the package nor `resume`.
+    /// Whether the application is a plain single server: it has no adapter, and uses neither Node.js `cluster`, the
+    /// worker package's own API nor `resume`.
     #[serde(default)]
     plain: bool,
-    /// Whether it supports the request `isolate`, as every `plain` worker does.
+    /// Whether the worker supports the request `isolate`, which limits its broadcasts to its own clients. Every `plain`
+    /// worker does.
     #[serde(default)]
     isolates: bool,
-    /// Whether it supports the requests `keep` and `linger`.
+    /// Whether the worker supports the requests `keep` and `linger`, with which it keeps serving its clients after a
+    /// reload or SIGTERM.
     #[serde(default)]
     lingers: bool,
-    /// Whether it has loaded the package of an adapter.
+    /// Whether the application has loaded a Socket.IO adapter's package, and so may still set that adapter.
     #[serde(default)]
     expects_adapter: bool,
-    /// How many processes its server is configured to run, if it knows that.
+    /// How many processes the application's server, such as Gunicorn, is configured to run; 0 if unknown.
     #[serde(default)]
     processes: u32,
     revision: Option<u32>,
@@ -88,7 +92,8 @@ pub(super) struct Control {
     context: Arc<Context>,
     listener: TcpListener,
     executions: Mutex<HashMap<String, Weak<Members>>>,
-    /// The namespace in which the application last had a `connection` listener: `/`, `*` for another, or none.
+    /// Where the application last had a `connection` listener: `/` for the main namespace, `*` if only in another
+    /// namespace, or `None`.
     connection_listener: Mutex<Option<&'static str>>,
 }
 
@@ -115,7 +120,8 @@ impl Control {
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
     }
 
-    /// The variable that makes a new process hold its clients until it has its predecessor's `connection` listener.
+    /// The environment variable that makes a new process hold back its clients until it has registered a `connection`
+    /// listener, as the previous process had.
     pub(super) fn expected_listener(&self) -> Option<(&'static str, &'static str)> {
         self.connection_listener.lock().map(|it| ("STARLING_RUN_LISTENER", it))
     }
@@ -196,7 +202,8 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
-        // A migration also sends these three. Keep the port, because the server after it may lack the preload.
+        // These three requests do not end the port's reservation for good: a migration script also sends them, and the
+        // server that starts after it may lack Starling's preload.
         members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_) | Action::Variables(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {
@@ -248,7 +255,8 @@ impl Control {
 
     async fn listen(&self, site: &Site, addresses: Vec<site::Address>, replace: bool) -> Result<String, String> {
         let node = &self.context;
-        // The node forwards to a stock server whose port is also its own.
+        // The worker's start has failed, so make the process serve as a stock server. That does not apply if the node
+        // has a public client port, because the node then forwards to the process.
         if let Some(reason) = site.failure().filter(|_| !node.settings().config.has_public_client_port()) {
             return Ok(format!("failed stock {reason}\n"));
         }
@@ -282,7 +290,8 @@ impl Control {
         let adapter = adapter.ok_or(TOO_OLD)?;
         adapter::check(&node.settings().config, &adapter)?;
         own_processes::check(node, members, adapter.name.is_some(), processes)?;
-        // A server that lingers may replace one of its children, which has the old options.
+        // Ignore the options of a server that a reload has replaced: it may restart one of its children, which
+        // announces the old options.
         if !members.is_replaced() {
             adopt(node, &settings);
             adapter::report(node, &server, &adapter);

@@ -87,7 +87,7 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         let has_peers = node.workers.links().iter().any(|link| link.is_foreign() && link.is_open());
         let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, runners).await.err();
-        // The clients of a lingering process stay connected, so no reconnects are expected.
+        // Expect reconnects only if the old processes were stopped. With `linger`, they keep their clients connected.
         if failure.is_none() && options.linger.is_zero() {
             count.note_replaced();
         }

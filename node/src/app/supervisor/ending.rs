@@ -13,7 +13,7 @@ pub(super) enum Ending {
 }
 
 impl Ending {
-    /// The exit code of a failure, which the command passes on.
+    /// The application's exit code if it is not zero. `starling start` then exits with the same code.
     pub(super) fn passed_code(&self) -> Option<u8> {
         let Ending::Exited(Ok(status)) = self else { return None };
         u8::try_from(status.code()?).ok().filter(|code| *code != 0)

@@ -22,12 +22,14 @@ use crate::{
 
 const CUSTOMARY_FILE: &str = ".env";
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Programs that read `--env-file` after Python has started, so that its `PYTHONPATH` never has an effect.
+/// Programs that read `--env-file` only after Python has started, so that a `PYTHONPATH` in that file never has an
+/// effect.
 const LATE_READERS: [&str; 2] = ["uvicorn", "flask"];
 const REMEDY: &str = "in the environment of the starling command";
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The last warning that has been logged.
+/// The settings in `.env` that the last check found missing from the node, kept so that the same warning is not
+/// repeated.
 #[derive(Default)]
 pub(super) struct EnvFiles(Mutex<String>);
 
@@ -45,7 +47,8 @@ impl EnvFiles {
     }
 }
 
-/// Checks the `names` of the variables that a process has loaded, or has received from a script.
+/// Checks the `names` of the variables that an application process has loaded itself or received from a script. Objects
+/// if any is a setting that the node does not have.
 pub(super) fn check_loaded(node: &NodeState, members: &Members, names: &[String]) -> Result<(), String> {
     let unread = lacking(&node.settings().config, names);
     if unread.is_empty() {
@@ -55,7 +58,7 @@ pub(super) fn check_loaded(node: &NodeState, members: &Members, names: &[String]
     objections::raise(node, members, &reason)
 }
 
-/// Lists the node's settings among `names` that it does not have.
+/// Lists, as text, the variables among `names` that are Starling settings but are not set for the node.
 fn lacking<'a>(config: &NodeConfig, names: impl IntoIterator<Item = &'a String>) -> String {
     let lacked = |name: &String| match name.as_str() {
         _ if config.check_run().is_some() && CheckRun::ignores_variable(name) => None,
@@ -66,8 +69,8 @@ fn lacking<'a>(config: &NodeConfig, names: impl IntoIterator<Item = &'a String>)
     names.into_iter().filter_map(lacked).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
 }
 
-/// Fails if one of these command lines runs uv with an environment file whose `PYTHONPATH` Starling would override. The
-/// preload for Node.js examines the files of its own process.
+/// Fails if one of these command lines runs `uv` with an environment file whose `PYTHONPATH` Starling would override.
+/// Node.js needs no such check here, because its preload examines the environment files itself.
 pub(super) fn check_path(environment: &Environment, lines: &[Vec<String>]) -> Result<(), String> {
     if environment.variable("PYTHONPATH").is_some() || !preload::has_python() {
         return Ok(());
@@ -80,7 +83,7 @@ pub(super) fn check_path(environment: &Environment, lines: &[Vec<String>]) -> Re
     })
 }
 
-/// Examines the processes that a script starts, until the execution has a worker.
+/// Applies `check_path` to the processes that the application's start script spawns, until a worker has connected.
 pub(super) async fn watch(environment: &Environment, processes: Processes, workers: Workers<'_>) {
     let (members, mut pause) = (workers.members(), FIRST_PAUSE);
     while preload::has_python() {
@@ -96,7 +99,8 @@ pub(super) async fn watch(environment: &Environment, processes: Processes, worke
     }
 }
 
-/// The files that a command line passes to uv, or else the `named` ones. An argument can be a shell's script.
+/// The environment files that a command line passes to `uv`, or else the files in `named` (`UV_ENV_FILE`). Arguments
+/// are split into words, because one may be a whole shell script.
 fn files_of_uv(line: &[String], named: &str) -> Vec<PathBuf> {
     let words = line.iter().flat_map(|argument| argument.split_whitespace());
     let words = words.skip_while(|word| !Path::new(word).ends_with("uv"));
@@ -114,17 +118,18 @@ fn files_of_uv(line: &[String], named: &str) -> Vec<PathBuf> {
     if files.is_empty() { named.split_whitespace().map(PathBuf::from).collect() } else { files }
 }
 
-/// Reads a regular file. A secret manager can put a pipe at the path, which only the application may read.
+/// Reads `path` only if it is a regular file. A secret manager can put a pipe there, whose content is for the
+/// application alone.
 fn read(path: &Path) -> String {
     let mut bytes = Vec::new();
     if path.is_file() {
-        // The application reports a file that is not readable.
+        // Ignore errors, because the application itself reports an unreadable file.
         let _ = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The variables to which a file gives a value.
+/// The names of the variables to which the text of an environment file gives a non-empty value.
 fn names_in(text: &str) -> BTreeSet<String> {
     let name_of = |line: &str| {
         let (name, value) = line.trim_start_matches('\u{feff}').split_once('=')?;

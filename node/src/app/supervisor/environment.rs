@@ -44,7 +44,7 @@ pub(super) struct Environment {
     first: PathBuf,
     source: Mutex<Source>,
     omits_preload: AtomicBool,
-    /// The name of the socket of `listener_transfer`.
+    /// The name of the Unix socket through which a process can pass its listening socket to the node.
     transfer: Option<String>,
 }
 
@@ -97,7 +97,7 @@ impl Environment {
         self.source.lock().variables.keys().filter(is_removed).map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
-    /// The value of one of the operator's variables.
+    /// The value of a variable in the environment that the operator has provided for the application.
     pub(super) fn variable(&self, name: &str) -> Option<OsString> {
         self.source.lock().variables.get(OsStr::new(name)).cloned()
     }
@@ -107,7 +107,8 @@ impl Environment {
         self.variable("PORT")?.to_str()?.parse().ok()
     }
 
-    /// Starts all later processes without the preload for Node.js. Returns whether that is new.
+    /// Makes all later processes start without Starling's Node.js preload script. Returns false if that was already
+    /// set.
     pub(super) fn omit_preload(&self) -> bool {
         !self.omits_preload.swap(true, Relaxed)
     }
@@ -125,7 +126,8 @@ impl Environment {
         Path::new(&self.launch.program)
     }
 
-    /// The command for the process of one runner, and its port. `control` is the value of `STARLING_RUN`.
+    /// Builds the command for one application process, and reserves its private HTTP port if it needs one. `runner` is
+    /// the process's index, and `control` is the value of `STARLING_RUN`.
     pub(super) fn command(
         &self,
         config: &NodeConfig,
@@ -154,7 +156,8 @@ impl Environment {
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
         for (name, value) in [("URL", format!("http://{admin}")), ("KEY", worker_key(config)?)] {
             command.env(format!("STARLING_{name}"), &value);
-            // A script, an environment file or an emitter's options may name a running cluster.
+            // Under `starling check`, also set a variable that takes precedence, because a script, an environment file
+            // or an emitter's options may point to a running cluster.
             command.envs(launch.check.as_ref().map(|_| (format!("STARLING_RUN_CHECK_{name}"), value)));
         }
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
@@ -186,7 +189,7 @@ impl Environment {
     }
 }
 
-/// Passes on what the supervisor can do, and what it needs of the application.
+/// Sets the environment variables that describe the supervisor's capabilities and requirements to the worker package.
 fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     let need = if facts::feature_that_needs_a_worker(config).is_some() { ",needs_worker" } else { "" };
     let limit = if own_processes::is_undecided(config) { ",one_process" } else { "" };
@@ -195,8 +198,8 @@ fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
 }
 
-/// Lists the `STARLING_` variables that the command or the operator has, so that a process can find those that it has
-/// loaded itself.
+/// Sets `STARLING_RUN_VARIABLES` to the names of the `STARLING_` variables in `command` and `given`, so that the
+/// process can recognize any others as variables that it has loaded itself.
 fn add_names(command: &mut Command, given: &[OsString]) {
     let names = command.as_std().get_envs().map(|(name, _)| name).chain(given.iter().map(OsString::as_os_str));
     let is_listed = |name: &&str| name.to_ascii_uppercase().starts_with("STARLING_");
@@ -205,7 +208,8 @@ fn add_names(command: &mut Command, given: &[OsString]) {
     command.env("STARLING_RUN_VARIABLES", list);
 }
 
-/// Passes the process its private `address`.
+/// Sets the environment variables with the private `address` to which the node forwards HTTP requests, and with the
+/// node's client port if that is public.
 fn add_ports(command: &mut Command, config: &NodeConfig, address: SocketAddr) {
     command.env("STARLING_HTTP_HOST", address.ip().to_string()).env("STARLING_HTTP_PORT", address.port().to_string());
     if config.has_public_client_port() {
@@ -246,7 +250,7 @@ mod tests {
     use super::*;
     use crate::config::{Sources, commands};
 
-    /// The value of a variable for an application with so many processes.
+    /// The value that the environment variable `name` gets in an application that runs `processes` processes.
     fn variable(processes: u16, name: &str) -> String {
         let launch = Launch { program: "true".into(), processes, ..Launch::default() };
         let addresses = ["127.0.0.1:1", "127.0.0.1:2"];

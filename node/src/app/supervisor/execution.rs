@@ -41,16 +41,16 @@ use crate::{config::NodeConfig, shard::context::Context, state::shutdown::Urgenc
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long HTTP responses delay the signal while no other process serves.
 const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
-/// How long HTTP responses may continue after the signal in a deploy. The limit lets a server exit that waits for an
-/// endless response.
+/// In a deploy, how long a process's HTTP responses may continue after its stop signal. Without a limit, a server that
+/// waits for an endless response would never exit.
 const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
 /// How long a plain process keeps its clients after its signal, and how long a hung one delays a reload.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// How long the processes may take to exit after their signal: in a deploy, and in a stop, which a service manager cuts
-/// short.
+/// How long the application's processes may take to exit after their stop signal, in a deploy and in a shutdown. The
+/// shutdown's limit is long, because a service manager applies its own.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the processes that outlive the command may ignore SIGINT, or keep its output open.
+/// How long the processes that outlive the application's main command may ignore SIGINT, or keep its output pipes open.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long killed processes may take to end. One that has left the group can keep the output open for ever.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -168,7 +168,8 @@ pub(super) struct Execution<'a> {
     pid: u32,
     started: Instant,
     group: Group,
-    /// Stays reserved while the execution runs, because a reloader closes it and listens again.
+    /// The port to which the node forwards HTTP requests. It stays reserved while the command runs, because an
+    /// auto-reloading server closes the port and listens on it again.
     _private_port: Option<PrivatePort>,
     output: Output,
     workers: Workers<'a>,
@@ -298,8 +299,8 @@ impl<'a> Execution<'a> {
         members.until_all(|member| member.pid.is_none_or(|pid| !pids.contains(&pid))).await;
         self.group.signal(signal);
         let _ = self.group.exited().await;
-        // A shell exits on its signal while the server that it has started still shuts down. A job in its
-        // background ignores SIGINT.
+        // Wait for the whole process group, because a shell exits on its signal while the server that it has started is
+        // still shutting down. Follow up with SIGTERM, because a shell's background jobs ignore SIGINT.
         if signal == Signal::INT && timeout(LEFTOVERS_TIMEOUT, self.group.emptied()).await.is_err() {
             self.group.signal(Signal::TERM);
         }

@@ -1,4 +1,5 @@
-//! Completes the facts for `placement`, and replies to the preloads that report a server.
+//! Replies to an application process that reports one of its HTTP servers. It adds the facts that only the supervisor
+//! has, and lets `placement` decide whether the node listens on that server's address instead.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +15,22 @@ use crate::{
     state::NodeState,
 };
 
-/// The command lines of Uvicorn's children, and of Gunicorn's if they have a title.
+/// Text that identifies the command line of a child process of Uvicorn, or of Gunicorn if it sets process titles.
 const CHILD_MARKS: [&str; 2] = ["from multiprocessing", "gunicorn: "];
 
-/// A server as a preload reports it.
+/// One of the application's HTTP servers, as Starling's preload code in that process describes it.
 #[derive(Deserialize)]
 pub(super) struct Report {
     pid: u32,
-    /// Whether its process is one of the children of Gunicorn or Uvicorn.
+    /// Whether the reporting process is a child of Gunicorn or Uvicorn.
     #[serde(default)]
     has_siblings: bool,
     #[serde(flatten)]
     server: Server,
 }
 
-/// The reply to a report. It changes nothing: the process acts on it with further requests.
+/// Decides whether the node listens in place of the reported HTTP server, and returns the reply line. This changes no
+/// state: the process acts on the reply with further requests.
 pub(super) async fn reply(node: &NodeState, processes: Option<Processes>, report: Report) -> String {
     let Report { pid, has_siblings, mut server } = report;
     let command = command(node);
@@ -75,10 +77,11 @@ pub(super) fn feature_that_needs_a_worker(config: &NodeConfig) -> Option<&'stati
     features.into_iter().find_map(|(is_requested, feature)| is_requested.then_some(feature))
 }
 
-/// Whether `pids` are only the process, its launchers, the group's leader, and the other children of its server.
+/// Whether the process `pid` is the only program in the process group `pids`. Its ancestors and the group's `leader` do
+/// not count, nor do its sibling server processes if `has_siblings` is set.
 fn is_only_program(pid: u32, has_siblings: bool, leader: u32, pids: &[u32]) -> bool {
     let mut parents: BTreeMap<u32, u32> = pids.iter().filter_map(|it| Some((*it, platform::parent_of(*it)?))).collect();
-    // A process that is missing has left the group, as under a process manager.
+    // If `pid` is not listed, it has left the process group, as happens under a process manager.
     let Some(parent) = parents.remove(&pid) else { return false };
     let mut ancestor = parent;
     while let Some(next) = parents.remove(&ancestor) {

@@ -1,6 +1,6 @@
 //! Finds the events that a deploy has broken: those that have lost their handler, or whose handler now raises.
 //!
-//! Invariant: a fault that the node saw as often before the deploy is no finding.
+//! Invariant: an event that failed just as often before the deploy is not reported.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +17,15 @@ const EVENTS_MAX: usize = 3;
 
 type ByName = BTreeMap<String, Totals>;
 
-/// The node's totals at the steps of one deploy.
+/// Snapshots of the node's per-event counters during one deploy, used to find the events that the deploy has broken.
 pub(super) struct Faults<'a> {
     node: &'a NodeState,
     at_start: ByName,
-    /// The names that had a handler at the start. A worker reports those at once, but its counts only each second.
+    /// The event names that had a handler when the deploy began. They are kept apart from the counters, because a
+    /// worker reports its handlers at once, but its counts only each second.
     handled: BTreeSet<String>,
     at_replacement: ByName,
-    /// The workers that had taken over by then.
+    /// The links of this node's workers that were taking clients when the last old process was replaced.
     links: Vec<Arc<Link>>,
 }
 
@@ -46,17 +47,19 @@ impl<'a> Faults<'a> {
         totals(self.node).values().any(|totals| totals.received.count > 0)
     }
 
-    /// An event must have failed at least `least` times.
+    /// Describes a crash of a new process, and the events that the deploy has broken. An event is listed only if it has
+    /// failed at least `least` times.
     pub(super) fn findings(&self, least: u64) -> Vec<String> {
         let of_event = |(name, now): (String, Totals)| {
             let since = |then: &ByName| then.get(&name).map_or(now, |then| now.combine(then, u64::saturating_sub));
-            // Pages send some events only when they connect, which can be before the last replacement.
+            // Prefer the counts since the last process was replaced. Fall back to the whole deploy, because pages send
+            // some events only when they connect, which can be earlier.
             let recent = Some(since(&self.at_replacement)).filter(|it| it.received.count > 0);
             let recent = recent.unwrap_or_else(|| since(&self.at_start));
             let fault = judge(self.at_start.get(&name), self.handled.contains(&name), &recent, least)?;
             Some(format!("the event {name:?} {fault}"))
         };
-        // In Node.js, the first exception ends the process, so its share of the calls stays small.
+        // Report a crash separately: in Node.js the first exception ends the process, so the failure rate stays low.
         let crash = self.links.iter().find_map(|link| link.exceptions().crash());
         let crash = crash.map(|exception| format!("a new process has ended with {exception}"));
         let named = totals(self.node).into_iter().filter(|(name, _)| name != OTHER);
@@ -77,7 +80,8 @@ impl Rate {
         Rate(totals.exceptions.min(totals.received.count), totals.received.count)
     }
 
-    /// A worker reports both numbers together, up to a second after the node has counted the event.
+    /// The rate of events that had no handler. The total uses the worker's counts instead of the node's, because the
+    /// worker reports up to a second after the node has counted an event.
     fn of_unhandled(totals: &Totals) -> Rate {
         Rate(totals.unhandled, totals.unhandled.saturating_add(totals.handler.count()))
     }
@@ -87,7 +91,8 @@ impl Rate {
     }
 }
 
-/// Describes the fault of an event, from its totals `before` the deploy and its `recent` ones.
+/// Describes how the deploy has broken an event, if it has, by comparing the event's `recent` totals with those
+/// `before` the deploy.
 fn judge(before: Option<&Totals>, had_handler: bool, recent: &Totals, least: u64) -> Option<String> {
     let risen = |rate_of: fn(&Totals) -> Rate| {
         let (rate, earlier) = (rate_of(recent), before.map_or(0.0, |before| rate_of(before).share()));

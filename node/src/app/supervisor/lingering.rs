@@ -1,4 +1,5 @@
-//! Lets processes finish their clients before they stop: the old ones of a reload, and all of them at SIGTERM.
+//! Lets processes *linger*: keep serving their connected clients before they stop. This applies to the old processes of
+//! a reload, and to all processes at SIGTERM.
 //!
 //! Invariants:
 //! - Lingering only postpones a stop. The process then stops as it would have without it.
@@ -33,11 +34,13 @@ use crate::{
     worker::link::Link,
 };
 
-/// The most lingering processes of one runner. One more stops the oldest.
+/// How many replaced versions of one application process may keep serving their clients at once. A further reload stops
+/// the oldest.
 const GENERATIONS_MAX: usize = 3;
-/// How long a process keeps running without a client, so that its last one can reconnect.
+/// How long a process that is due to stop keeps running without any client, so that its last client can reconnect.
 const EMPTY_TIME: Duration = Duration::from_secs(10);
-/// How long an instance keeps lingering while no other is ready, as during the restart of a crashed process.
+/// After SIGTERM, how long an instance keeps postponing its shutdown while no other instance is ready, as during the
+/// restart of a crashed process.
 const ALONE_TIME: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) const TOO_OLD: &str = "the application's package starling-worker is too old to linger";
@@ -54,18 +57,19 @@ pub(super) struct Predecessors<'a> {
     node: &'a Context,
     control: &'a Control,
     queue: mpsc::UnboundedSender<Predecessor<'a>>,
-    /// The runner and the time limit of each lingering process, oldest first. A limit is dropped with its process.
+    /// For each replaced process that still serves clients, oldest first: its runner's number and its time limit. The
+    /// `Weak` dies when the process ends.
     periods: Mutex<Vec<(u16, Weak<Period>)>>,
 }
 
 impl<'a> Predecessors<'a> {
-    /// Creates an empty set, and the future that runs its processes.
+    /// Creates an empty set of replaced processes, and the future that supervises them until they stop.
     pub(super) fn new(node: &'a Context, control: &'a Control) -> (Predecessors<'a>, impl Future<Output = !>) {
         let (queue, run) = pool(Predecessor::run);
         (Predecessors { node, control, queue, periods: Mutex::default() }, run)
     }
 
-    /// Takes an execution whose workers linger.
+    /// Takes over a process that a reload has replaced, and lets it serve its remaining clients for at most `limit`.
     pub(super) fn add(&self, runner: u16, execution: Execution<'a>, limit: Duration) {
         let (Predecessors { node, control, .. }, period) = (self, self.node.application.lingering().begin(limit));
         for excess in self.periods_of(runner).iter().rev().filter(|it| !it.left().is_zero()).skip(GENERATIONS_MAX - 1) {
@@ -78,11 +82,12 @@ impl<'a> Predecessors<'a> {
         periods.push((runner, Arc::downgrade(&period)));
         control.review_isolation();
         tracing::info!(pid = execution.pid(), limit = %humantime::format_duration(limit), "the old process lingers");
-        // If the supervisor has ended, this kills the process.
+        // If the supervisor has ended, the send fails and drops the `Execution`, which kills the process.
         let _ = self.queue.send(Predecessor { node, control, execution, period });
     }
 
-    /// Limits the remaining time of a runner's lingering processes. With zero, completes when they have ended.
+    /// Lowers to `limit` the time for which the replaced processes of `runner` may keep serving their clients. If
+    /// `limit` is zero, also waits until they have ended.
     pub(super) async fn shorten(&self, runner: u16, limit: Duration) {
         self.periods_of(runner).iter().for_each(|period| period.shorten(limit));
         until(|| !limit.is_zero() || self.periods_of(runner).is_empty()).await;
@@ -115,7 +120,8 @@ impl Predecessor<'_> {
         }
         workers.members().isolate(false);
         control.review_isolation();
-        // Without a process, requests wait at the old addresses for the next one.
+        // Close the unused ports only if some process has requested ports. Without one, they stay open so that clients'
+        // requests wait for the next process.
         if control.ports().has_requests() {
             control.ports().close_unused().await;
         }
@@ -132,7 +138,8 @@ fn occasion(node: &Context) -> Occasion {
     }
 }
 
-/// Lets the whole instance linger after SIGTERM, and then begins its shutdown. Never returns.
+/// After SIGTERM, lets the instance keep serving its clients for up to `drain.linger`, and then begins its shutdown.
+/// Never returns.
 pub(super) async fn before_stop(node: &Context, control: &Control) -> ! {
     node.application.lingering().before_stop().cancelled().await;
     node.health.set(Condition::Lingering, true);
@@ -156,7 +163,7 @@ async fn linger_as_instance(node: &Context, control: &Control) -> &'static str {
     let remaining = || {
         let executions = Vec::from_iter(control.running().into_iter().map(|members| Workers::new(node, members)));
         let (replaced, current): (Vec<_>, Vec<_>) = executions.iter().partition(|it| it.members().is_replaced());
-        // This includes a process that has been started since, after a crash.
+        // Repeat the request at each check, so that it also reaches a process that was restarted after a crash.
         current.iter().for_each(|workers| workers.linger(Linger::Stopping));
         let own: BTreeMap<String, Load> = current.into_iter().flat_map(loads).collect();
         period.set_loads(own.clone());
@@ -178,7 +185,8 @@ fn has_ready_peer(node: &Context) -> bool {
     node.workers.links().iter().any(|link| link.is_foreign() && is_ready(link) && serves(link))
 }
 
-/// Completes with the reason when `load` has had no client for `EMPTY_TIME` and has no key, or at the deadline.
+/// Waits until `period` ends, or until `load` reports no client for `EMPTY_TIME` and no open `workers.route_by` key.
+/// Returns the reason.
 async fn until_over(period: &Period, mut load: impl FnMut() -> Load) -> &'static str {
     let mut used_at = Instant::now();
     while !period.left().is_zero() {
@@ -203,7 +211,8 @@ async fn holds_for(time: Duration, condition: impl Fn() -> bool) {
     }
 }
 
-/// The load of each worker. One that has lost its link has lost its clients too, and may be unable to report that.
+/// The clients and routing keys that each worker still has, by worker id. A worker without a link counts as empty,
+/// because it has lost its clients and may be unable to report that.
 fn loads(workers: &Workers<'_>) -> BTreeMap<String, Load> {
     let (links, members) = (workers.links(), workers.members());
     let is_linked = |id: &str| links.iter().any(|link| link.hello().id == id);

@@ -3,7 +3,8 @@
 //! If the process closed its socket and the node opened another, the kernel would reset the connections in the backlog,
 //! and refuse those in between.
 //!
-//! Invariant: the node keeps a socket that it has not adopted only while the connection that has passed it is open.
+//! Invariant: unless the node adopts a passed socket, it keeps the socket only while the Unix connection that passed it
+//! is open.
 
 use std::{future::pending, io, sync::Arc, time::Duration};
 
@@ -19,7 +20,8 @@ use crate::{logging::log_limit::warn_limited, platform, state::NodeState};
 
 const CONNECTIONS_MAX: usize = 64;
 const TOKEN_BYTES_MAX: usize = 64;
-/// The longest time for one connection. Its process may wait 30 s for its siblings to release the port.
+/// The time limit for one connection that passes a listening socket. It is long, because the sending process may wait
+/// 30 s for its sibling processes to release the port.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -29,7 +31,8 @@ pub(super) struct ListenerTransfer {
 }
 
 impl ListenerTransfer {
-    /// Opens the socket. `None` on a system without abstract sockets, where the node opens the port anew.
+    /// Opens the Unix socket on which processes pass their listening sockets to the node. `None` on a system without
+    /// abstract Unix sockets, where the node binds the application's port anew.
     pub(super) fn bind() -> Option<ListenerTransfer> {
         let name = format!("starling-transfer-{:x}", getrandom::u64().ok()?);
         let listener = platform::bind_abstract_socket(&name).ok()?;
@@ -72,7 +75,8 @@ async fn receive(mut stream: UnixStream, node: &NodeState, control: &Control) ->
     node.application.ports().offer(&socket);
     stream.write_all(b"\n").await?;
     let ended = stream.read(&mut token).await;
-    // The process may listen there again as soon as it sees the end of the stream.
+    // Close this copy of the listening socket first, because the process may bind the port again as soon as the
+    // connection ends.
     drop(socket);
     ended.map(drop)
 }

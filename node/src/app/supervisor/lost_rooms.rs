@@ -14,14 +14,15 @@ use crate::{
     worker::{batch::WorkerMessage, memberships::Memberships, rooms::unescape},
 };
 
-/// The time limit for a shard's count, so that a slow shard does not delay a deploy.
+/// The time limit for a shard to count its room memberships, so that a slow shard does not delay a deploy.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Users differ in their numbers of rooms, so chance may lower the sum by this many standard deviations.
+/// After a deploy, the total of room memberships may be this many standard deviations below the expected total without
+/// a warning. Users are in different numbers of rooms, so the total varies by chance.
 const DEVIATIONS: f64 = 3.0;
 const NAMES_MAX: usize = 3;
 const NAME_CHARS: usize = 100;
 
-/// Counts the memberships on this node. `None` if a shard does not reply in time.
+/// Counts the room memberships of this node's sockets. `None` if a shard does not reply in time.
 pub(super) async fn count(node: &Context) -> Option<Memberships> {
     let (to, mut parts) = mpsc::unbounded_channel();
     node.send_to_shards(|| WorkerMessage::CountMemberships(to.clone()));
@@ -32,7 +33,7 @@ pub(super) async fn count(node: &Context) -> Option<Memberships> {
     Some(all)
 }
 
-/// The memberships that are missing.
+/// The room memberships that clients had before a deploy and have not regained after it.
 pub(super) struct Loss<'a> {
     before: &'a Memberships,
     after: &'a Memberships,
@@ -42,9 +43,10 @@ pub(super) struct Loss<'a> {
 }
 
 impl<'a> Loss<'a> {
-    /// Compares two counts. `None` unless the `tolerated` fraction of the expected memberships or more is missing.
-    /// Additional sockets are expected in no room. `left` clients have left by themselves, so other users may have
-    /// taken their places.
+    /// Compares the room memberships before and after a deploy. `None` if less than the `tolerated` fraction of the
+    /// expected memberships is missing, or if chance explains the loss. Sockets beyond the earlier number add no
+    /// expected memberships. `left` is the number of clients that left by themselves, and that other users may have
+    /// replaced.
     pub(super) fn between(
         before: &'a Memberships,
         after: &'a Memberships,
@@ -54,7 +56,8 @@ impl<'a> Loss<'a> {
         let (all, returned) = (before.sockets().max(1) as f64, after.sockets().min(before.sockets()) as f64);
         let share = returned / all;
         let expected = before.total() as f64 * share;
-        // The reconnected sockets are a sample without replacement. Each replaced user adds two sockets' variance.
+        // Treat the reconnected sockets as a sample of the earlier ones, drawn without replacement. Each user that
+        // another may have replaced adds the variance of two sockets.
         let draws = returned * (all - returned) / (all - 1.0).max(1.0) + 2.0 * returned.min(left as f64);
         let deviation = (before.variance() * draws).sqrt();
         let missing = expected - after.total() as f64;
@@ -62,7 +65,7 @@ impl<'a> Loss<'a> {
         is_evident.then_some(Loss { before, after, share, missing })
     }
 
-    /// The rooms that have shrunk most, as the object of a sentence.
+    /// Names the rooms that have lost the most members, as a phrase to insert into a warning.
     pub(super) fn rooms(&self) -> String {
         let lost = |room, members: u64| members as f64 * self.share - self.after.members(room) as f64;
         let mut shrunk = Vec::from_iter(self.before.rooms().map(|(room, it)| (lost(room, it.members()), room)));
@@ -94,7 +97,7 @@ fn quoted(room: &RoomKey) -> String {
 mod tests {
     use super::*;
 
-    /// Each entry is a number of sockets, and their rooms.
+    /// Test input: each entry is a number of sockets, and the rooms that each of those sockets is in.
     type Sockets = &'static [(usize, &'static str)];
 
     fn loss(before: Sockets, after: Sockets, tolerated: f64, left: u64) -> Option<String> {

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
 use crate::state::application::{lingering::Load, sharing::AdapterUse};
 
-/// The most objections that are reported for one execution.
+/// The most distinct warnings that the application would give wrong results, for one run of its command.
 const OBJECTIONS_MAX: usize = 16;
 
 /// A worker with an open control connection.
@@ -27,13 +27,14 @@ pub(super) struct Member {
     pub(super) options: ServerOptions,
     pub(super) adapter: Option<AdapterUse>,
     pub(super) kind: Kind,
-    /// Whether it has loaded the package of an adapter, which it may still set.
+    /// Whether the application has loaded a Socket.IO adapter's package, and so may still set that adapter.
     pub(super) expects_adapter: bool,
     /// Its reply to `settle`: whether it is ready for its signal.
     pub(super) settled: Option<bool>,
     pub(super) drained: bool,
     pub(super) can_linger: bool,
-    /// What it has last reported while it lingers.
+    /// The numbers of clients and routing keys that the worker last reported, while it finishes its clients before a
+    /// stop.
     pub(super) load: Option<Load>,
 }
 
@@ -48,9 +49,10 @@ impl Member {
 pub(super) enum Kind {
     #[default]
     Shared,
-    /// It can limit its broadcasts to its own clients.
+    /// The worker can limit its broadcasts to its own clients.
     Isolable,
-    /// As `Isolable`, and it gets its stop signal before its clients leave.
+    /// Like `Isolable`, and the process also gets its stop signal while its clients are still connected, as a stock
+    /// server does.
     Plain,
 }
 
@@ -75,16 +77,17 @@ struct Settle {
 pub(super) enum Linger {
     #[default]
     No,
-    /// A successor is starting. The workers already keep their keys, which it could otherwise get at a reconnect.
+    /// A replacement process is starting. The workers already hold on to their `workers.route_by` keys, which the new
+    /// process could otherwise get when a client reconnects.
     Soon,
-    /// A successor takes all other clients and the pages.
+    /// A replacement process has taken over the new clients and the HTTP requests.
     Replaced,
     /// The instance is about to stop. The workers also serve the new clients that a balancer still sends to it.
     Stopping,
 }
 
 impl Linger {
-    /// The flags of `keep` and of `linger`.
+    /// The arguments (0 or 1) of the control requests `keep` and `linger` for this state.
     fn flags(self) -> [u8; 2] {
         match self {
             Linger::No => [0, 0],
@@ -100,7 +103,8 @@ pub(super) struct Requests {
     is_isolated: bool,
     /// Whether the execution has several workers, which must not reach each other's clients.
     is_divided: bool,
-    /// Whether an old process that a reload has isolated still lingers.
+    /// Whether a replaced process still serves its clients in isolation, so that no process may reach another's
+    /// clients.
     is_beside_lingering: bool,
     is_leaving: bool,
     linger: Linger,
@@ -109,8 +113,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// The lines that bring a worker from `self` to `wanted`. The Python package of 0.7.0, which announces no
-    /// revision, understands `drain` only with one number.
+    /// Returns the control lines that change a worker's state from `self` to `wanted`, and stores `wanted`.
+    /// `is_revised` is false for the Python package of 0.7.0, which understands `drain` only with one number.
     pub(super) fn advance(&mut self, wanted: Requests, is_revised: bool) -> String {
         let sent = std::mem::replace(self, wanted);
         let Settle { responses, needs_handler, .. } = wanted.settle;
@@ -142,7 +146,7 @@ pub(super) struct Members {
     reservation: Reservation,
     processes: OnceLock<Processes>,
     is_on_trial: AtomicBool,
-    /// The objections that have been reported.
+    /// The reasons already reported for why this run of the application would give wrong results.
     objections: Mutex<Vec<String>>,
 }
 
@@ -159,7 +163,7 @@ impl Members {
         &self.reservation
     }
 
-    /// The execution's processes, once it has started.
+    /// The process group of this run of the application's command, once it has started.
     pub(super) fn processes(&self) -> Option<Processes> {
         self.processes.get().copied()
     }
@@ -172,7 +176,7 @@ impl Members {
         &self.site
     }
 
-    /// The kind of the execution's only worker.
+    /// The `Kind` of the only worker of this run of the command. `Kind::Shared` if it has no worker, or several.
     pub(super) fn kind(&self) -> Kind {
         let all = self.by_id.borrow();
         all.values().next().filter(|_| all.len() == 1).map(|member| member.kind).unwrap_or_default()
@@ -182,7 +186,8 @@ impl Members {
         self.kind() == Kind::Plain
     }
 
-    /// Whether a refusal of the execution would interrupt no service.
+    /// Whether the supervisor may still reject this run of the application's command, because stopping it would
+    /// interrupt no service.
     pub(super) fn is_on_trial(&self) -> bool {
         self.is_on_trial.load(Relaxed)
     }
@@ -191,7 +196,8 @@ impl Members {
         self.is_on_trial.store(is_on_trial, Relaxed);
     }
 
-    /// Returns whether the objection should be reported.
+    /// Records a reason why the application would give wrong results. Returns whether to report it: true if it is new
+    /// and fewer than `OBJECTIONS_MAX` are recorded.
     pub(super) fn note_objection(&self, reason: &str) -> bool {
         let mut all = self.objections.lock();
         let is_new = all.len() < OBJECTIONS_MAX && all.iter().all(|known| known != reason);
@@ -239,7 +245,8 @@ impl Members {
         self.requests.borrow().linger == Linger::Replaced
     }
 
-    /// Isolates all `executions` for as long as an old one lingers that its reload has isolated.
+    /// Makes all `executions` (runs of the application's command) limit their broadcasts to their own clients, for as
+    /// long as a replaced run with that limit still serves clients.
     pub(super) fn review_isolation(executions: &[Arc<Members>]) {
         let is_needed = executions.iter().any(|members| members.is_replaced() && members.requests.borrow().is_isolated);
         for members in executions {
@@ -247,7 +254,7 @@ impl Members {
         }
     }
 
-    /// Isolates the workers from each other if there are several.
+    /// If this run of the command has several workers, makes each limit its broadcasts to its own clients.
     pub(super) fn divide(&self) {
         let is_divided = self.by_id.borrow().len() > 1;
         self.requests.send_modify(|requests| requests.is_divided = is_divided);

@@ -1,13 +1,14 @@
-//! Handles an *objection*: a reason why an execution would give wrong results.
+//! Handles an *objection*: a reason why a run of the application's command (an *execution*) would give wrong results.
 //!
-//! Invariant: an execution is refused only if that interrupts no service (`Members::is_on_trial`). That holds for the
-//! first one until shortly after it serves, and for that of a reload until it replaces its predecessor. After a crash
-//! or in a restart, the objection is only reported.
+//! Invariant: an execution is refused only if stopping it interrupts no service (`Members::is_on_trial`). That holds
+//! for the first execution until shortly after it serves, and for a reload's new execution until it replaces the old
+//! one. After a crash or in a restart, the objection is only reported.
 
 use super::members::Members;
 use crate::state::NodeState;
 
-/// Fails with `reason` if the execution must be refused, and otherwise reports it once.
+/// Handles a `reason` why the application would give wrong results. Fails with it if stopping this run of the
+/// application would interrupt no service, and otherwise reports it once.
 pub(super) fn raise(node: &NodeState, members: &Members, reason: &str) -> Result<(), String> {
     let reason = reason.replace(char::is_control, " ");
     if members.is_on_trial() {

@@ -20,7 +20,8 @@ const LINE_CHARS: usize = 200;
 pub(super) struct Output(watch::Receiver<VecDeque<u8>>);
 
 impl Output {
-    /// Opens the pipes for stdout and stderr, and also returns the process's ends. With a `file`, both lead there.
+    /// Opens the pipes for a child process's stdout and stderr, and also returns their write ends. The output is copied
+    /// to `file` if one is given, and otherwise to this process's own streams.
     pub(super) fn open(file: Option<&Arc<File>>) -> io::Result<(Output, PipeWriter, PipeWriter)> {
         let (tail, output) = watch::channel(VecDeque::new());
         let (stdout, stderr) = match file {

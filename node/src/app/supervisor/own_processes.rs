@@ -1,11 +1,11 @@
 //! Finds an application that serves from several processes of its own without an adapter.
 //!
-//! If they shared their rooms, each would repeat what it emits from a message bus. If they did not, an application that
-//! expects shared rooms would be split. The operator must therefore choose.
+//! If those processes shared their rooms, each would repeat the events that it emits from a message bus. If they did
+//! not, an application that expects shared rooms would be split. The operator must therefore choose.
 //!
 //! Invariants:
 //! - Only workers that can get clients at the same time count. A process pool, a job or a successor does not.
-//! - Without that choice, several workers of one execution are isolated, as stock servers are.
+//! - Until the operator chooses, each such process reaches only its own clients, as stock servers do.
 
 use std::time::Duration;
 
@@ -20,15 +20,18 @@ use crate::{config::NodeConfig, state::NodeState};
 
 const UNDECIDED: &str = "the application runs several processes without an adapter: pass --adapter keep if each emits \
                          what it receives from your own message bus, or --adapter replace to share their rooms";
-/// How long the first child of a `cluster` waits for a second one.
+/// How long the first child process of a Node.js `cluster` without an adapter waits for a second child before it takes
+/// clients.
 const SIBLING_TIME: Duration = Duration::from_secs(2);
-/// How long a predecessor has to leave, and an application to set its adapter.
+/// How long several processes without an adapter may serve before the supervisor objects. In this time an old process
+/// can exit, or the application can set its adapter.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// As `PATIENCE`, if the application has loaded an adapter's package, and so may be waiting for its database.
+/// Replaces `PATIENCE` if the application has loaded an adapter's package, because it may be waiting for the adapter's
+/// database.
 const ADAPTER_PATIENCE: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether the operator has requested nothing that decides whether processes share their rooms.
+/// Whether the operator has set no flag or key that determines whether the application's processes share their rooms.
 pub(super) fn is_undecided(config: &NodeConfig) -> bool {
     let stores = config.replay.stores() || !config.workers.history.is_empty();
     let shares = stores || config.has_mesh() || config.bridge.redis.url.is_some();
@@ -39,7 +42,8 @@ pub(super) fn is_undecided(config: &NodeConfig) -> bool {
             .is_some_and(|it| it.adapter.is_none() && it.processes == 1 && !it.recover && !it.resume)
 }
 
-/// Checks a worker whose server, such as Gunicorn, is configured to run so many `processes`.
+/// Objects if the application's server, such as Gunicorn, is configured to run several `processes` without an adapter,
+/// and the operator has not chosen whether they share their rooms.
 pub(super) fn check(node: &NodeState, members: &Members, has_adapter: bool, processes: u32) -> Result<(), String> {
     if processes > 1 && !has_adapter && is_undecided(&node.settings().config) {
         return objections::raise(node, members, UNDECIDED);
@@ -47,7 +51,8 @@ pub(super) fn check(node: &NodeState, members: &Members, has_adapter: bool, proc
     Ok(())
 }
 
-/// Completes when the execution has been found to have several such processes.
+/// Completes after objecting that several of the application's processes serve clients without an adapter. It objects
+/// only if the operator has not chosen whether they share their rooms.
 pub(super) async fn watch(node: &NodeState, members: &Members) {
     while is_undecided(&node.settings().config) {
         members.until(|all| all.values().filter(|member| member.lacks_adapter()).count() > 1).await;
@@ -59,7 +64,8 @@ pub(super) async fn watch(node: &NodeState, members: &Members) {
     }
 }
 
-/// Completes when a child of a `cluster` may take clients. It waits so that a refusal comes before the first client.
+/// Completes when a child process of a Node.js `cluster` may take clients. It first waits for siblings, so that an
+/// application with several processes and no adapter is refused before its first client connects.
 pub(super) async fn admit(node: &NodeState, members: &Members) {
     if members.is_on_trial() {
         let _ = timeout(SIBLING_TIME, members.until(|all| !all.values().any(Member::lacks_adapter))).await;

@@ -1,61 +1,66 @@
-//! Decides for each HTTP server of the application whether the node listens in its place. The preloads and `unloaded`
-//! only report facts.
+//! Decides for each HTTP server of the application whether the node listens on that server's address instead.
+//! Starling's preload code in the application, and the module `unloaded`, only report facts.
 //!
 //! Invariants:
 //! - [`place`] has no I/O, and `placement/table.txt` has its outcomes.
-//! - A server that may be for health checks or metrics is refused only on evidence, or if a probe would reach it.
+//! - A server that may exist only for health checks or metrics is refused only on evidence that it is the application,
+//!   or if a readiness probe would reach it.
 
 use serde::Deserialize;
 
-/// The servers that usually run a whole application. Werkzeug also runs tools beside one.
+/// The Python HTTP servers that usually serve the main application. Werkzeug is not listed, because it also serves
+/// auxiliary tools.
 const APPLICATION_SERVERS: [&str; 2] = ["Uvicorn", "Gunicorn"];
 const WERKZEUG: &str = "Werkzeug";
 const NO_SOCKET_IO: &str = "its HTTP server leads to no Socket.IO server";
 const SEVERAL: &str = "it has several Socket.IO servers: pass one to use_starling";
 
-/// An HTTP server that listens, or is about to.
+/// One of the application's HTTP servers, which listens or is about to.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Server {
-    /// Its TCP ports, where 0 stands for any. A Unix socket or an inherited socket has none.
+    /// The server's TCP ports, where 0 stands for any port. Empty for a Unix socket or an inherited socket.
     pub(super) ports: Vec<u16>,
-    /// The variable `PORT` of its process.
+    /// The environment variable `PORT` of the server's process.
     pub(super) port_variable: Option<u16>,
     pub(super) library: Option<String>,
     pub(super) hooks: Hooks,
     pub(super) socket_io: SocketIo,
-    /// Why it cannot run as a worker. This completes "the application serves as a stock server, because".
+    /// Why the server cannot run as a Starling worker. The text completes "the application serves as a stock server,
+    /// because".
     pub(super) obstacle: Option<String>,
-    /// Present if it routes requests to further Socket.IO servers.
+    /// Present if this HTTP server routes requests to more than one Socket.IO server.
     pub(super) further: Option<Further>,
-    /// Whether the preload can watch it, and make it a worker later, while it runs.
+    /// Whether Starling's preload code can watch the running server, and make it a worker once Socket.IO is attached.
     pub(super) can_wait: bool,
-    /// Whether it runs on another thread than the main one.
+    /// Whether the server runs on a thread other than the main thread.
     pub(super) is_in_thread: bool,
-    /// Whether the node already serves another HTTP server of the command.
+    /// Whether the node already listens in place of another HTTP server of the application.
     pub(super) is_beside_worker: bool,
-    /// Whether a process that shares its socket already waits for Socket.IO.
+    /// Whether another process that shares this server's listening socket is already waiting for Socket.IO to be
+    /// attached.
     pub(super) follows_sibling: bool,
-    /// Whether the command runs no other program. The supervisor finds that out itself.
+    /// Whether the application's command runs no program besides this server. The supervisor determines this itself.
     #[serde(skip)]
     pub(super) is_alone: bool,
 }
 
-/// Whether the preload can intercept a server's calls, or why not.
+/// Whether Starling's preload code, which is injected into the application's processes, can intercept a server's calls,
+/// or why not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Hooks {
     #[default]
     Installed,
-    /// The process has the preload, but that has no hooks for this server.
+    /// The process has loaded Starling's preload code, which cannot intercept this kind of server.
     Unsupported,
-    /// The process was certainly meant to have the preload, but lacks it.
+    /// The process should have loaded Starling's preload code, but the variable that loads it was overwritten.
     Lost,
-    /// It is a Node.js or Python process without the preload, and may be a tool.
+    /// The process runs Node.js or Python without Starling's preload code. It may be an auxiliary tool.
     Missing,
-    /// Its runtime can run Socket.IO, but not the preload.
+    /// The process's runtime (Bun) can run Socket.IO, but not Starling's preload code.
     Unloadable,
-    /// It is any other program, such as a proxy or a database.
+    /// The process is any other program, such as a proxy or a database.
     Unknown,
 }
 
@@ -64,9 +69,10 @@ pub(super) enum Hooks {
 pub(super) enum SocketIo {
     #[default]
     Absent,
-    /// The process has mounted a Socket.IO server, but it is unknown whether this server routes requests to that.
+    /// The process has mounted a Socket.IO server, but it is unknown whether this HTTP server routes requests to it.
     Hidden,
-    /// The server has a copy of socket.io that the preload cannot reach. The application may still pass it on.
+    /// The server uses a bundled copy of socket.io that Starling's preload code cannot intercept. The application may
+    /// still pass its Socket.IO server to Starling explicitly.
     Bundled,
     Visible,
 }
@@ -74,25 +80,27 @@ pub(super) enum SocketIo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Further {
-    /// Each has a client manager that reaches other processes.
+    /// Each of the additional Socket.IO servers has a message queue to other processes, or is declared with
+    /// `--local-server`.
     Shared,
     Local,
 }
 
-/// What the operator has requested, and what the node has from earlier processes.
+/// The inputs from the node for deciding whether it listens in a server's place: the operator's options, and the ports
+/// that it holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Command {
-    /// The flag or setting that needs a worker, or "a cluster".
+    /// What requires the application to run as a Starling worker, if anything: a flag, a setting, or "a cluster".
     pub(super) needs_worker: Option<&'static str>,
     pub(super) is_in_cluster: bool,
-    /// `--port`
+    /// The application's port, if the operator has given it with `--port`.
     pub(super) port: Option<u16>,
     /// The ports that the node holds for the application.
     pub(super) held: Vec<u16>,
 }
 
 impl Command {
-    /// The port of `--port`, if only a worker may serve there.
+    /// The port given with `--port`, if the application must run as a worker. No other server may then listen there.
     pub(super) fn port_for_worker(&self) -> Option<u16> {
         self.needs_worker.and(self.port)
     }
@@ -100,13 +108,14 @@ impl Command {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
-    /// The node listens in its place.
+    /// The node listens on the server's address, and the application runs as a worker.
     Worker,
-    /// The node listens in its place, and forwards its pages until the application attaches Socket.IO.
+    /// The node listens on the server's address, and forwards HTTP requests to it until the application attaches
+    /// Socket.IO.
     AwaitSocketIo,
-    /// It listens by itself, and is not the application's main server.
+    /// The server listens by itself, because it is not taken for the application's main server.
     Aside,
-    /// It listens by itself, and the supervisor sends it a request that shows whether it serves Socket.IO.
+    /// The server listens by itself, and gets a test request that shows whether it serves Socket.IO.
     Test,
     /// The application serves as it would without Starling, for this reason.
     Stock(String),
@@ -117,16 +126,17 @@ pub(super) enum Placement {
 /// Whether a server is the application's main one, to which clients connect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It has the application's port.
+    /// The server listens on the application's port.
     Main,
-    /// No port is named.
+    /// Nothing specifies the application's port, so any server may be the main one.
     Unknown,
     Other,
 }
 
 pub(super) fn place(server: &Server, command: &Command) -> Placement {
     let role = role(server, command);
-    // Be strict if a readiness probe could reach this server, or if `--port` states that it is the application.
+    // Apply the stricter rules if a cluster's readiness probe could reach this server, or if `--port` identifies it as
+    // the application.
     let is_strict = command.is_in_cluster || server.has(command.port_for_worker());
     let stock = || as_stock(server.obstacle.as_deref().unwrap_or(NO_SOCKET_IO), command);
     match (server.socket_io, server.hooks) {
@@ -140,13 +150,14 @@ pub(super) fn place(server: &Server, command: &Command) -> Placement {
         (SocketIo::Bundled, _) => Placement::Aside,
         (SocketIo::Hidden, Hooks::Installed) if is_strict && is_evidently_main(server, role) => stock(),
         (_, Hooks::Installed) if may_wait(server, command, role) => Placement::AwaitSocketIo,
-        // The node must give up the port, or the server could not listen.
+        // The server needs a port that the node holds, so fall back to a stock server, for which the node releases the
+        // port.
         (_, Hooks::Installed) if server.has_one_of(&command.held) => stock(),
         _ if role == Role::Other || command.needs_worker.is_none() => Placement::Aside,
         (SocketIo::Hidden, Hooks::Installed) => test_if(server.ports.iter().any(|port| *port != 0)),
         (SocketIo::Absent, Hooks::Installed) => Placement::Aside,
         _ if !is_strict => Placement::Aside,
-        // A port of a library that is not known may be a debugger's.
+        // Send no test request to another port of an unknown library, because that port may be a debugger's.
         (SocketIo::Hidden, Hooks::Unsupported) => test_if(role == Role::Main || server.library.is_some()),
         (SocketIo::Absent, Hooks::Unsupported) => test_if(role == Role::Main && server.library.is_some()),
         (_, Hooks::Lost) => stock(),
@@ -157,7 +168,8 @@ pub(super) fn place(server: &Server, command: &Command) -> Placement {
     }
 }
 
-/// The placement of the application's Socket.IO server, if that cannot be a worker for this reason.
+/// The outcome for a Socket.IO server that cannot run as a worker because of `reason`: it serves as a stock server, or
+/// is refused if a worker is required.
 pub(super) fn as_stock(reason: &str, command: &Command) -> Placement {
     let placement = if command.needs_worker.is_some() { Placement::Refuse } else { Placement::Stock };
     placement(reason.to_owned())
@@ -177,7 +189,7 @@ fn is_evidently_main(server: &Server, role: Role) -> bool {
 }
 
 /// Whether the node may take the port of a server that has no Socket.IO yet. A wrong guess costs little, because the
-/// server gets its port back when another one becomes the worker.
+/// server gets its port back when another server becomes the worker.
 fn may_wait(server: &Server, command: &Command, role: Role) -> bool {
     let is_likely_main = match role {
         _ if !command.held.is_empty() => server.has_one_of(&command.held),

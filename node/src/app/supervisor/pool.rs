@@ -1,9 +1,10 @@
-//! Runs the executions that belong to no runner.
+//! Drives the application processes that a reload has left running outside the regular set, until they end.
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::mpsc;
 
-/// Returns a queue, and the future that runs its items concurrently. The caller bounds their number.
+/// Returns a queue, and a future that calls `run` concurrently on each queued item. The queue is unbounded, so the
+/// caller must limit the items.
 pub(super) fn pool<T, F>(run: fn(T) -> F) -> (mpsc::UnboundedSender<T>, impl Future<Output = !>)
 where
     F: Future<Output = ()>,

@@ -76,7 +76,7 @@ pub(super) fn reserve_named(node: &NodeState) {
     }
 }
 
-/// Warns if the execution of `site` serves its Socket.IO clients at another port than that of `--port`.
+/// Warns if the application serves its Socket.IO clients on a port other than the one given with `--port`.
 pub(super) fn warn_if_not_named(node: &NodeState, site: &Site) {
     let ports: Vec<u16> = site.bindings().iter().map(|binding| binding.address.port()).collect();
     if let (Some(named), Some(port)) = (facts::command(node).port.filter(|it| !ports.contains(it)), ports.first()) {

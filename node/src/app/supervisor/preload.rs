@@ -29,8 +29,8 @@ const MISSING: &str = "the package starling-worker is missing: install it in the
 const IGNORED: &str = "its Python runs with -E, -I or -S, which keeps Starling from loading: remove that option";
 const BUN: &str = "it runs on Bun, into which Starling cannot load: run it on Node.js";
 pub(super) const DENIED: &str = "the permissions of its runtime keep Starling from loading";
-/// The message for a variable in an environment file, which a runtime loads only if it is not set yet. The Node.js
-/// preload prints it too.
+/// Part of the error for a variable that both Starling and an environment file set. The file's value is ignored,
+/// because a runtime loads only variables that are not set yet. The Node.js preload prints the same text.
 pub(super) const HIDDEN: &str = "would have no effect, because Starling also sets that variable";
 /// What Node.js and Deno print about a missing permission.
 const DENIALS: [&str; 3] = ["ERR_ACCESS_DENIED", "NotCapable", "run again with the --allow-"];
@@ -63,7 +63,8 @@ pub(super) fn add_python(command: &mut Command, existing: Option<OsString>) {
     command.env("PYTHONPATH", path);
 }
 
-/// Whether Starling sets `PYTHONPATH`.
+/// Whether the Python worker package is installed with this program, in which case Starling sets `PYTHONPATH` to load
+/// it.
 pub(super) fn has_python() -> bool {
     installed(&own_program(), "python").is_some()
 }
@@ -138,7 +139,7 @@ pub(super) fn absence_in(pid: u32) -> Option<Absence> {
 fn ignores_path(arguments: &[String]) -> bool {
     let mut arguments = arguments.iter().skip(1);
     while let Some(letters) = arguments.next().and_then(|argument| argument.strip_prefix('-')) {
-        // These four take a value, and the first two end the interpreter's options.
+        // The options `-c`, `-m`, `-W` and `-X` take a value, and `-c` and `-m` also end the interpreter's options.
         let (switches, rest) = letters.split_at(letters.find(['c', 'm', 'W', 'X']).unwrap_or(letters.len()));
         if switches.contains(['E', 'I', 'S']) {
             return true;
@@ -153,7 +154,7 @@ fn ignores_path(arguments: &[String]) -> bool {
     false
 }
 
-/// Whether a runtime has ended because it was not permitted to load or to run the preload.
+/// Whether a process's `output` shows that Node.js or Deno denied Starling's preload script a permission.
 pub(super) fn shows_denial(output: &str) -> bool {
     DENIALS.iter().any(|text| output.contains(text)) && output.contains("starling-worker")
 }
@@ -163,12 +164,14 @@ pub(super) fn shows_taken_port(output: &str) -> bool {
     output.contains(" in use")
 }
 
-/// The cause of an exit, if the output shows one that concerns the preload.
+/// Text to append to the message about a process's exit, if its `output` shows a cause that concerns Starling's
+/// preload. Otherwise empty.
 pub(super) fn hint_after_exit(output: &str, client_port: SocketAddr) -> String {
     if let Some(line) = output.lines().find(|line| line.contains(HIDDEN)) {
         return format!(": {}", line.trim_start_matches("error: ").replace(char::is_control, " "));
     }
-    // With the preload, no server fails to listen on the node's port.
+    // `EADDRINUSE` on the node's port suggests that the preload was not loaded, because the preload prevents that
+    // error.
     let is_refused = |line: &str| line.contains("EADDRINUSE") && line.ends_with(&format!(":{}", client_port.port()));
     if output.lines().any(is_refused) { format!("; perhaps {REPLACED}") } else { String::new() }
 }

@@ -1,4 +1,5 @@
-//! The port that the supervisor assigns to an execution, and to which the node forwards pages.
+//! The loopback port that the supervisor assigns to a run of the application's command, and to which the node forwards
+//! HTTP requests.
 //!
 //! The port is reserved, because the application listens there only after its start, which can take minutes. The kernel
 //! could meanwhile assign it to another socket, which a Python application would mistake for one of its own workers.
@@ -14,13 +15,15 @@ use crate::platform;
 
 pub(super) struct PrivatePort {
     address: SocketAddr,
-    /// Is bound but does not listen, so Linux lets a socket with `SO_REUSEADDR` listen beside it.
+    /// A socket that holds the port. It is bound but does not listen, so Linux still lets a socket with `SO_REUSEADDR`
+    /// listen on the port.
     _reservation: Option<Socket>,
 }
 
 impl PrivatePort {
-    /// A port on loopback that the kernel assigns to no other socket until this value is dropped. Only a server with
-    /// `SO_REUSEADDR` can listen there. On a system that would refuse that server too, the port is merely free.
+    /// Reserves a loopback port: the kernel assigns it to no other socket until the result is dropped, and only a
+    /// server with `SO_REUSEADDR` can listen there. On a system that would refuse such a server too, the port is left
+    /// unreserved.
     pub(super) fn reserve() -> io::Result<PrivatePort> {
         let socket = platform::bound_socket((Ipv4Addr::LOCALHOST, 0).into(), |_| Ok(()))?;
         let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or
 //!   signalled, a failure returns the clients to it.
-//! - With a time to linger, that stop is postponed. A process that lingers from an earlier reload is stopped early only
-//!   by a deploy that succeeds, or that stops the old processes first.
+//! - With a `linger` duration, the old process keeps its clients and stops later. A process that still runs from an
+//!   earlier reload is stopped early only by a deploy that succeeds, or that stops the old processes first.
 //! - A process is never stopped merely because it is slow to start.
 
 use std::{pin::pin, time::Duration};
@@ -39,7 +39,8 @@ use crate::{
 
 /// Many applications fail just after they listen, at their first connection to a database.
 const PROBATION: Duration = Duration::from_secs(1);
-/// The shortest time that a new process gets to serve, unless the request names one.
+/// The lower bound of the default time that a reload gives a new process to start serving. An explicit timeout may be
+/// shorter.
 const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// A lock counts if it is held in so many samples. That of a database's transaction is not.
 const SAMPLES: usize = 8;
@@ -275,7 +276,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
         }
     }
 
-    /// Lets the old process linger. Returns false if it does not respond, and so has to stop at once.
+    /// Makes the old process keep its connected clients, but take no new ones. Returns false if it does not respond,
+    /// and so has to stop at once.
     async fn begin_lingering(&self, old: &Workers<'a>) -> bool {
         self.progress("waiting for the old process to linger");
         let (lingers, members) = (old.begin_lingering().await, old.members().all());
@@ -288,7 +290,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
         lingers
     }
 
-    /// Applies this deploy's limit to the processes that linger from earlier ones.
+    /// Applies this deploy's `linger` time limit to the old processes that still serve clients after earlier reloads.
     fn limit_predecessors(&self) -> impl Future<Output = ()> + use<'s, 'a> {
         self.predecessors.shorten(self.runner.number(), self.options.linger)
     }

@@ -33,12 +33,13 @@ impl Reservation {
         *state = State { has_ended: state.has_ended || is_final, ..State::default() };
     }
 
-    /// Whether a preload has sent a request about a port, or the execution serves or has ended.
+    /// Whether the node has stopped reserving `PORT` for good: the worker package has sent a request about a port, or
+    /// the application serves or has exited.
     pub(super) fn has_ended(&self) -> bool {
         self.0.lock().has_ended
     }
 
-    /// Why the command lacks the package, if it does.
+    /// Why the application's command has not loaded the worker package, if the supervisor has found that.
     pub(super) fn reason(&self) -> Option<String> {
         self.0.lock().reason.clone()
     }

@@ -25,9 +25,10 @@ use crate::{
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
-/// The first process can be refused until it has served for this long, because it may fork its children one by one.
+/// The supervisor may still reject the application's first process until it has served for this long, because it may
+/// fork its children one by one, and a problem may show only then.
 const TRIAL: Duration = Duration::from_secs(10);
-/// A start may take this many times as long as the last one.
+/// A process's start may take this many times as long as the previous start.
 const START_FACTOR: u32 = 2;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -53,7 +54,7 @@ pub(super) struct Runner<'a> {
     has_served: bool,
     /// The port that the last process to serve has requested.
     port: Option<u16>,
-    /// How long that process took to serve.
+    /// How long the last process that served took from its start until it served.
     last_start: Duration,
 }
 
@@ -110,7 +111,8 @@ impl<'a> Runner<'a> {
         START_FACTOR * self.last_start
     }
 
-    /// Keeps requests waiting for a process that is still starting when its restart ends.
+    /// If the process is still starting when a restart ends, keeps clients' requests waiting for it, for up to
+    /// `start_bound` after its start.
     pub(super) fn hold_requests(&mut self) {
         let starting = self.current.as_ref().filter(|_| !self.findings.serves);
         let until = starting.map(|execution| execution.started() + self.start_bound());

@@ -1,5 +1,6 @@
-//! The signals that the supervisor receives. The node starts its shutdown at the first SIGINT or SIGTERM, and the second
-//! one kills the application. A SIGTERM that makes the instance linger precedes those two.
+//! The signals that the supervisor receives. The node starts its shutdown at the first SIGINT or SIGTERM, and the
+//! second one kills the application. With `drain.linger`, an initial SIGTERM only starts that period, and does not
+//! count as the first.
 
 use std::{
     io,

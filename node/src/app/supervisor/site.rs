@@ -21,7 +21,8 @@ use crate::{
 
 /// The most processes whose `loaded` is recorded. Later ones are the jobs of an application that already runs.
 const LOADED_MAX: usize = 1_024;
-/// The most further Socket.IO servers that are recorded, and the length at which their paths are cut.
+/// The most additional Socket.IO servers that are recorded for the application, and the length at which their paths are
+/// truncated.
 const FURTHER_MAX: usize = 16;
 const PATH_BYTES_MAX: usize = 256;
 
@@ -41,7 +42,8 @@ pub(super) struct Request {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Action {
-    /// Requests a decision on whether the node listens in place of this server.
+    /// The application describes one of its servers, and requests the supervisor's decision whether the node listens on
+    /// that server's address instead.
     Place(Report),
     /// The node should listen at these addresses in the application's place.
     Listen(Vec<Address>),
@@ -63,7 +65,7 @@ pub(super) enum Action {
     Objection(String),
     /// The process has a further Socket.IO server at this path, which stays a stock server.
     FurtherServer(String),
-    /// A child of a `cluster` without an adapter is about to take clients.
+    /// A child process of a Node.js `cluster` without an adapter requests permission to take clients.
     Admit(IgnoredAny),
 }
 
@@ -173,7 +175,8 @@ impl Site {
         self.0.borrow().loaded.clone()
     }
 
-    /// Makes `application` list a further server for as long as this execution runs.
+    /// Records in `application` that an additional Socket.IO server runs at `path`, for as long as this run of the
+    /// command lasts.
     pub(super) fn note_further_server(&self, application: &Application, path: &str) {
         let path = Arc::from(cut(path, PATH_BYTES_MAX));
         self.0.send_modify(|State { further_servers: all, .. }| {

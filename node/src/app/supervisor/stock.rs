@@ -30,7 +30,8 @@ pub(super) fn check(node: &NodeState, reason: &str) -> Result<(), String> {
     if is_refused { Err(refusal_at(node, reason)) } else { Ok(()) }
 }
 
-/// The message for an application that must be a worker on this node.
+/// The error message for an application that cannot run as a worker because of `reason`, although this node's
+/// configuration requires one.
 pub(super) fn refusal_at(node: &NodeState, reason: &str) -> String {
     refusal(facts::feature_that_needs_a_worker(&node.settings().config).unwrap_or("Starling"), reason)
 }

@@ -1,7 +1,8 @@
 //! Reports where the application's history is stored, and refuses a start that would get another service's history or
 //! lose its own.
 //!
-//! Invariant: only the first port of a start can be refused. The service that then runs may move to any port.
+//! Invariant: only the application's first request to listen is checked against the ports recorded with the history.
+//! After that, the application may move to any port.
 
 use anyhow::bail;
 
@@ -10,7 +11,8 @@ use crate::{
     state::NodeState,
 };
 
-/// Fails if the private folder has the events of a service that listened on none of these ports.
+/// Fails if the store folder that `starling start` has chosen holds the events of a service that listened on none of
+/// `ports`, and so is probably another service.
 pub(super) fn check_ports(node: &NodeState, ports: &[u16]) -> Result<(), String> {
     let settings = node.settings();
     let (Some(claim), Some(port)) = (settings.config.private_store(), ports.first()) else { return Ok(()) };
@@ -32,8 +34,8 @@ pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
     }
 }
 
-/// Fails if a changed command would start with an empty history, while the earlier command's folder has events. It
-/// passes if a peer serves, because that peer has the events too.
+/// Fails if the application's command has changed and would start with an empty history, while the store folder of the
+/// earlier command has events. The check passes if a peer serves, because that peer has the events too.
 pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
     let settings = node.settings();
     let other = settings.config.launch.as_ref().and_then(|launch| launch.store.left_behind.as_ref());
@@ -45,7 +47,7 @@ pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
     )
 }
 
-/// Logs what is stored where.
+/// Logs at startup which events are stored, and in which folder or whether in memory.
 pub(super) fn report(config: &NodeConfig) {
     let (store, replay, Some(launch)) = (&config.store, &config.replay, &config.launch) else { return };
     if let Some(problem) = &launch.store.problem {

@@ -1,6 +1,7 @@
 //! Counts what a deploy has done to this node's clients, and gives its verdict.
 //!
-//! Invariant: a finding is only a warning. It never fails a deploy, whose old processes are gone by then.
+//! Invariant: a problem found here is only a warning. It never fails the deploy, because the old processes are gone by
+//! then.
 
 use std::time::Duration;
 
@@ -24,18 +25,19 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// So many refusals by the application, and one in twenty clients, may come from overload.
 const MANY_REFUSALS: u64 = 10;
-/// The fraction of the memberships that may be missing after a deploy, because users come and go.
+/// The fraction of room memberships that may be missing after a deploy without a warning, because users come and go.
 const TOLERATED_LOSS: f64 = 0.1;
-/// The time between two counts of the memberships, each of which visits every socket.
+/// The time between two counts of the room memberships. Each count visits every socket.
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to watch for failing events after the clients have reconnected.
 const FAULT_TIME: Duration = Duration::from_secs(3);
-/// The number of failures from which an event is reported. Fewer may be chance.
+/// An event is reported as broken by a deploy only after this many failures, because fewer may be chance.
 const FAULTS_MIN: u64 = 3;
 
 pub(super) struct Count<'a> {
     node: &'a Context,
-    /// Whether this is `starling check`, which knows all its clients, tolerates no loss, and watches events itself.
+    /// Whether the deploy is part of `starling check`, which knows all its clients, tolerates no lost room membership,
+    /// and watches for failing events itself.
     is_check: bool,
     clients: u64,
     without_socket: u64,
@@ -68,13 +70,15 @@ impl<'a> Count<'a> {
         }
     }
 
-    /// Records that all processes have been replaced. A deploy that has failed gets no findings.
+    /// Records that all processes have been replaced. Without this call, as after a failed deploy, no lost rooms or
+    /// broken events are reported.
     pub(super) fn note_replaced(&mut self) {
         self.is_replaced = true;
         self.faults.note_replaced();
     }
 
-    /// Waits for the clients, their rooms and their first events. Logs and returns the findings.
+    /// After a deploy, waits for the clients to reconnect, rejoin their rooms and send their first events. Logs and
+    /// returns the problems found.
     pub(super) async fn settle(&mut self) -> Vec<String> {
         let deadline = Instant::now() + WAIT_MAX;
         self.count_rooms().await;
@@ -96,7 +100,7 @@ impl<'a> Count<'a> {
         }
         let lost = self.loss().map(|loss| format!("the clients did not return to {}: {}", loss.rooms(), self.remedy()));
         if lost.is_some() && !self.is_check {
-            // The name of a room can be the id of a user's session, which must not reach the log.
+            // Log no room names, because a room's name can be a user's secret session id.
             tracing::warn!("after the deploy, the clients did not return to their rooms: {}", self.remedy());
         }
         lost.into_iter().chain(findings).collect()
@@ -127,8 +131,8 @@ impl<'a> Count<'a> {
         Loss::between(&self.before, &self.after, tolerated, left)
     }
 
-    /// How to keep clients from losing their rooms. It omits `--recover` if that is on, or is refused because the
-    /// application keeps its adapter.
+    /// Advice for the operator on how to keep clients from losing their rooms in a deploy. It omits `--recover` if that
+    /// flag is already on, or is unavailable because the application keeps its own adapter.
     fn remedy(&self) -> &'static str {
         let adapter = self.node.application.sharing().report(Instant::now().into_std()).and_then(|it| it.adapter);
         let recovers = self.node.workers.links().iter().any(|link| !link.is_foreign() && link.hello().recover);

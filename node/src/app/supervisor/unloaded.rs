@@ -1,4 +1,5 @@
-//! Finds the servers in which Starling has not loaded, and ends the execution if `placement` refuses one.
+//! Finds the application's servers that listen without Starling's preload code, and stops the application if
+//! `placement` refuses such a server.
 //!
 //! In a cluster, such a server would reply to the readiness probe itself, and then serve rooms of its own.
 //!
@@ -94,7 +95,8 @@ pub(super) async fn watch(
     members.reservation().release(true);
 }
 
-/// The reason to give if the execution has ended because it has found a port taken that the node has reserved.
+/// Explains why the application has exited on finding its port taken, if the node had reserved that port because the
+/// worker package was not loaded.
 pub(super) fn reason_for_taken_port(node: &NodeState, environment: &Environment, members: &Members) -> Option<String> {
     let is_silent = !members.reservation().has_ended() && members.site().loaded().is_empty();
     let of_named_port = node.application.ports().reserved_port().filter(|_| is_silent).map(|port| {
@@ -120,11 +122,11 @@ async fn pause(time: Duration, pid: u32, program: &mut Option<PathBuf>) {
 /// The processes of an execution at one time.
 #[derive(Default)]
 struct Survey {
-    /// The processes that lack the package, apart from shells.
+    /// The pid of each process that has not loaded the worker package, with the reason. Shells are left out.
     lacking: Vec<(u32, Absence)>,
-    /// Whether a process has the package or is an unknown program, and so may need the port.
+    /// Whether any process has the worker package or is an unknown program, and so may need the application's port.
     has_others: bool,
-    /// The number of processes that are no shells.
+    /// The number of processes that are not shells.
     programs: usize,
 }
 
@@ -144,8 +146,8 @@ impl Survey {
     }
 }
 
-/// Whether a process runs a program other than a shell. One without a readable program has ended, unless it belongs to
-/// another user.
+/// Whether a process runs a program other than a shell. If its executable cannot be read, the process counts only if it
+/// belongs to another user, because otherwise it has ended.
 fn is_program(pid: u32) -> bool {
     platform::program_of(pid).map_or_else(
         || platform::user_of(pid).is_some_and(|user| user != rustix::process::geteuid().as_raw()),
@@ -167,7 +169,8 @@ fn listeners(lacking: &[(u32, Absence)]) -> Vec<(SocketAddr, Absence)> {
     listeners
 }
 
-/// The reason for which one of the `listeners` is refused. `common` has the facts that hold for all.
+/// Decides on each server that listens without the worker package, and returns the reason for the first refusal.
+/// `common` has the facts that hold for all `listeners`.
 async fn find_refusal(
     listeners: Vec<(SocketAddr, Absence)>,
     common: &Server,

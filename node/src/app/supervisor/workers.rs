@@ -19,7 +19,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that a worker without a responsive link has for a reply. It may merely have closed its server.
 const UNLINKED_REPLY: Duration = Duration::from_millis(500);
-/// The time that a responsive worker has to confirm that it lingers.
+/// The time that a responsive worker has to confirm the request `linger` (keep its clients, but take no new ones).
 const LINGER_REPLY: Duration = Duration::from_secs(30);
 
 /// Completes when `condition` holds.
@@ -120,8 +120,8 @@ impl<'a> Workers<'a> {
         runs_alone(self.node) && self.members.kind() != Kind::Shared
     }
 
-    /// The number of workers of other executions and machines that have clients, or can get some. Those that a reload
-    /// has replaced do not count.
+    /// The number of workers that have clients or can get some, apart from those of this run of the command and those
+    /// that a reload has replaced.
     pub(super) fn others(&self) -> usize {
         let members = self.members.all();
         let is_other = |link: &&Arc<Link>| !members.contains_key(&link.hello().id) && !link.is_replaced();
@@ -144,7 +144,8 @@ impl Workers<'_> {
         self.members.linger(linger);
     }
 
-    /// Makes the workers linger, so that a successor gets all new clients and pages. False if they do not respond.
+    /// Makes these workers keep only their connected clients, so that the replacement process gets all new clients and
+    /// HTTP requests. Returns false if they do not respond.
     pub(super) async fn begin_lingering(&self) -> bool {
         self.linger(Linger::Replaced);
         let confirmed = async {

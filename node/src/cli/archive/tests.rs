@@ -90,8 +90,8 @@ fn a_complete_file_is_counted() {
     assert_eq!(read(&lines), Ok((1, Totals { slots: 1, messages: 2 })));
 }
 
-/// The files of other releases than 0.3.0 are excerpts, in which only the totals of the last line are changed. From 0.2.0
-/// on they have a removed message, an edited one and a deletion.
+/// The fixtures of releases other than 0.3.0 are excerpts of real files, with only the totals in the last line
+/// adjusted. The fixtures from 0.2.0 on include a removed message, an edited message and a deleted history.
 #[test]
 fn the_exports_and_backups_of_earlier_releases_are_read_whole() {
     let fields = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap();

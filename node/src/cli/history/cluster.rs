@@ -27,7 +27,7 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Fails at once if the node cannot be reached.
+    /// Creates a client for the history API of `node`. Fails without retrying if the node cannot be reached.
     pub(super) fn connect(node: &'a AdminArgs) -> anyhow::Result<Cluster<'a>> {
         match admin_client::get::<SlotsAnswer>(node, "/api/history/slots") {
             Ok(_) | Err(AdminError::Refused { status: 503, .. }) => {}
@@ -54,7 +54,8 @@ impl<'a> Cluster<'a> {
         retry(|| admin_client::get(self.node, "/api/history/slots"))
     }
 
-    /// As [`Cluster::slots`], after the node has searched the stores of other commands for events.
+    /// Like [`Cluster::slots`], but the node also searches for events in the stores that other `starling start`
+    /// commands have left for the same directory.
     pub(super) fn slots_after_search(&self) -> Result<SlotsAnswer, AdminError> {
         match self.slots()? {
             found if !found.has_other_stores => Ok(found),
@@ -119,7 +120,7 @@ impl<'a> Cluster<'a> {
         Ok(added)
     }
 
-    /// Deletes the history of a room, and its retained events of these names.
+    /// Deletes the history of a room, and the room's retained latest event for each name in `retained`.
     pub(super) fn erase(&self, namespace: &str, room: &str, retained: &[String]) -> Result<(), AdminError> {
         let mut request = json!({ "namespace": namespace, "room": room });
         if !retained.is_empty() {

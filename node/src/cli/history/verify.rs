@@ -26,7 +26,7 @@ const PASSES_MAX: usize = 3;
 pub(super) struct Sent {
     /// For each message of the file, whether it was sent.
     pub(super) messages: Vec<bool>,
-    /// How many of those the cluster has accepted.
+    /// How many of the sent messages the cluster has accepted.
     pub(super) accepted: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Chooses where the store of `starling start` lies, if the operator has not.
+//! Chooses where `starling start` keeps its store, unless the operator has configured that. The *private folder* is a
+//! folder for this application and command in the user's state directory.
 //!
 //! | The start has | Its store |
 //! |---|---|
@@ -31,14 +32,16 @@ use crate::{
 const REMEDY: &str = "set STARLING_STORE__DIR (store.dir) to a folder of this instance, or STARLING_STORE__KIND=memory \
     (store.kind = \"memory\") if the history may end with the last instance";
 
-/// What identifies the application, and the folder that follows from it.
+/// The application's default store folder, with the working directory and the `PORT` variable that identify the
+/// application.
 struct Home {
     folder: PrivateStore,
     directory: PathBuf,
     port_variable: String,
 }
 
-/// Adds the store's defaults to `launch`, which is that of `configured`.
+/// Chooses where the store is kept, and adds that to the defaults in `launch`. `configured` is the configuration that
+/// was loaded with `launch`.
 pub(super) fn place(configured: &NodeConfig, launch: &mut Launch) -> Result<(), Problem> {
     let (store, is_set) = (&configured.store, |path| configured.is_set_by_operator(path));
     let has_disk = store.kind == StoreKind::Sled;
@@ -90,7 +93,7 @@ impl Home {
         Ok(Home { folder, directory: directory.into(), port_variable: port.to_string_lossy().into_owned() })
     }
 
-    /// Makes the folder the store of `launch`.
+    /// Claims this folder for the store, and sets the defaults in `launch` to use it.
     fn claim(&self, configured: &NodeConfig, launch: &mut Launch) -> anyhow::Result<()> {
         let (folder, earlier) = (&self.folder, self.folder.record());
         let name = folder.path().to_str().context("the name of the folder for state is not UTF-8")?;
@@ -98,7 +101,8 @@ impl Home {
         let mut record = Record { port_variable: Some(self.port_variable.clone()), ..earlier.clone() };
         if let Some(secret) = configured.secret() {
             record.cluster = configured.cluster.seeds.iter().cloned().chain(secret.fingerprints()).collect();
-            // A cluster can change its name or its secret, but not both at once.
+            // The folder belongs to the same cluster if a seed or a secret still matches, so either can change, but not
+            // both at once.
             let is_same = earlier.cluster.is_empty() || earlier.cluster.iter().any(|it| record.cluster.contains(it));
             ensure!(is_same || !has_events(folder), "{name} belongs to a cluster with another name and another secret");
         }
@@ -128,7 +132,7 @@ fn set_default(launch: &mut Launch, path: &'static str, value: &str) {
     launch.defaults.push(flag(START, path, value));
 }
 
-/// For how long clients can read an event.
+/// The longest time for which clients can read a stored event.
 fn history_ttl(config: &NodeConfig) -> Duration {
     if config.workers.history.is_empty() {
         config.replay.ttl
@@ -141,7 +145,8 @@ fn now() -> Duration {
     Duration::from_millis(clock::wall_ms())
 }
 
-/// Returns whether the folder was deleted. Revoked tokens do not expire with the events, so a folder with those stays.
+/// Deletes an unused store folder whose events have all expired, and returns whether it did. A folder with token
+/// revocations stays, because those do not expire with the events.
 fn delete_if_expired(folder: &PrivateStore) -> bool {
     folder.expiry().is_some_and(|expiry| expiry <= now())
         && !folder.is_in_use()

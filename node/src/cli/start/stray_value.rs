@@ -8,10 +8,12 @@ use std::{env, ffi::OsString, path::Path};
 
 use crate::config::{Code, Problem};
 
-/// Values that users give to a switch. Some are also the names of programs.
+/// Values that users mistakenly write after a flag that takes none. Some, such as `true`, are also the names of
+/// programs.
 const SWITCH_VALUES: [&str; 8] = ["true", "false", "yes", "no", "on", "off", "1", "0"];
 
-/// Checks this process's command line, which ends with `command`.
+/// Fails if the first word of the application's `command` seems to be a surplus value of the preceding flag, as in
+/// `--balance true`.
 pub(super) fn check(command: &[OsString]) -> Result<(), Problem> {
     let words = Vec::from_iter(env::args_os());
     let before = &words[..words.len().saturating_sub(command.len())];

@@ -27,7 +27,7 @@ pub(super) struct Sample {
     /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) rooms_at: Instant,
-    /// Absent if that request has failed.
+    /// The statistics by event name. `None` if the request for them has failed.
     pub(super) events: Option<EventsReport>,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct Dashboard {
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) namespace: String,
     pub(super) safe_to_lose_one: bool,
-    /// The sentences of the failures.
+    /// The texts of the problems that are failures, not warnings.
     pub(super) complaints: Vec<String>,
     pub(super) problems: Vec<Problem>,
     pub(super) order: SortOrder,

@@ -12,7 +12,8 @@ use crate::config::{Code, Replay, Size};
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const REPLAYED_MAX: usize = 10_000;
-/// A join reads each retained name, and has one bit for it.
+/// The most event names in `replay.retain`. A join reads the room's latest event for each name, and tracks each with
+/// one bit.
 const RETAINED_MAX: usize = 64;
 /// A node reads only the beginning of a packet to find its name.
 const EVENT_BYTES_MAX: usize = 100;
@@ -107,7 +108,8 @@ fn check_replay(checker: &mut Checker<'_>) {
     }
 }
 
-/// An event can have such a name, so this is no error.
+/// Warns if a configured event name looks like a list, or has quotes. This is not an error, because an event can have
+/// such a name.
 fn warn_if_not_one_name(checker: &mut Checker<'_>, path: &str, event: &str) {
     let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
     let (found, hint) = if event.contains(',') {

@@ -20,7 +20,7 @@ pub(in crate::config) struct Entry {
 pub(in crate::config) struct Diagnostics {
     pub(in crate::config) origins: BTreeMap<String, Origin>,
     pub(in crate::config) problems: Vec<Problem>,
-    /// Whether to skip the keys of a TOML text that `starling check` ignores.
+    /// Whether this is `starling check`, which skips certain keys when it reads TOML.
     is_check: bool,
 }
 

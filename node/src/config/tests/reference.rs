@@ -12,7 +12,7 @@ use crate::config::{
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration-keys.md");
 const UPDATE: &str = "UPDATE_DOCS";
-/// The defaults of `start` that are no single value, or that the node applies in place of the key's.
+/// Descriptions for the key reference of those `starling start` defaults that cannot be printed as one fixed value.
 const DESCRIBED: [(&str, &str); 5] = [
     ("server.listen", "A free port on loopback"),
     ("server.admin_listen", "A free port on loopback"),
@@ -57,7 +57,7 @@ fn page() -> String {
     page
 }
 
-/// What differs between the two commands without any settings, as table cells.
+/// The defaults of `starling start` that differ from those of `starling serve`, as table cells by key path.
 fn defaults_of_start() -> BTreeMap<&'static str, String> {
     let (launch, mut sources) = (Launch::default(), Sources::of_text(None));
     let start = commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &mut sources, "").unwrap();
@@ -85,7 +85,7 @@ fn write_tables(page: &mut String, parent: &str, lines: &[Line], of_start: &BTre
     }
 }
 
-/// Writes the row of a value, or the whole table of a repeated one.
+/// Appends one key to the reference page: a table row for a plain key, or a whole table for a repeated TOML table.
 fn write_line(page: &mut String, parent: &str, line: &Line, of_start: &BTreeMap<&str, String>) {
     let (path, meaning) = (format!("{parent}{}", line.path), escape(line.doc));
     match &line.shown {

@@ -43,8 +43,9 @@ pub(super) enum Action {
     Disconnect,
 }
 
-/// Starts the actions, and returns the `outcome` if they finish at once. Otherwise returns a `Deferred` that yields it
-/// when they have finished. It does not wait for a final disconnect. `outcome` gets the refusal of a join at the limit.
+/// Starts the actions. If they finish at once, returns the result of `outcome`; otherwise a `Deferred` that yields that
+/// result later. A final disconnect is not awaited. `outcome` receives the refusal if a join exceeded
+/// `limits.rooms_per_socket`.
 pub(super) fn run<T: 'static>(
     socket: &mut Socket<'_>,
     actions: VecDeque<Action>,
@@ -66,7 +67,7 @@ struct Sequence {
     published: IndexSet<ByteString>,
     /// Whether the recipients of the next action have received everything in `published`.
     flushed: bool,
-    /// Set once a join has met `limits.rooms_per_socket`.
+    /// The refusal of a join that exceeded `limits.rooms_per_socket`, if any.
     refusal: Option<Refused>,
     /// Signals the end of the sequence, also when it is dropped.
     running: oneshot::Sender<Option<Refused>>,
@@ -126,7 +127,7 @@ impl Sequence {
                 Action::Disconnect => disconnect(socket),
             }
         }
-        // The socket may have left, and its receiver with it.
+        // Ignore a failed send: the socket may have disconnected, which drops the receiver.
         let _ = self.running.send(self.refusal);
     }
 

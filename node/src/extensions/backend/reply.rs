@@ -109,7 +109,8 @@ impl HookReply {
         }
         let on_connect = move |socket: &mut Socket<'_>| {
             on_connect(socket);
-            // The rooms of a recovered session or of the embedding program are known only now.
+            // Disconnect if a join exceeded the room limit. The earlier count could not include the rooms of a
+            // recovered session or of the embedding program.
             let finish = |socket: &mut Socket<'_>, refusal: Option<Refused>| {
                 if refusal.is_some() {
                     socket.disconnect();

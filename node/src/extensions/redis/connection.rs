@@ -66,7 +66,7 @@ pub(crate) enum LinkError {
     /// The server is a replica, so messages published there do not reach the primary's subscribers.
     #[error("Redis is a replica (READONLY); bridge.redis.url must lead to the primary")]
     Replica,
-    /// Its text completes the phrase "Redis is a replica".
+    /// The URL leads to a replica whose primary cannot be used. The string continues the phrase "Redis is a replica".
     #[error("Redis is a replica {0}; in a cluster, bridge.redis.url must lead to the primary")]
     NoPrimary(String),
     #[error("bridge.redis.url leads to a Redis Sentinel that {0}")]
@@ -111,7 +111,8 @@ impl Link {
         .await
     }
 
-    /// Connects to the primary that a Sentinel or a replica has reported. The error follows the word "reports".
+    /// Connects to the primary that a Sentinel or a replica has reported. The error is a phrase for the caller's
+    /// message: "the primary …, which cannot be used: …".
     pub(super) async fn follow(settings: &Redis, primary: &RedisUrl, name: &str, limit: usize) -> Result<Link, String> {
         let why = match at_any_address(primary, |address| Link::dial(settings, primary, address, name, limit)).await {
             Ok(Server::Redis(mut link)) => match link.query_nested(&[b"ROLE"]).await.as_deref() {

@@ -146,8 +146,9 @@ impl Election {
         due.into_iter().chain(self.awaited.as_ref().map(|other| other.until)).min()
     }
 
-    /// Handles a new subscription to the election channel. This node claims leadership immediately if that `is_vacant`:
-    /// it is the first node, or it led when its connection broke, and the other nodes probably lost theirs too.
+    /// Handles a new subscription to the election channel. With `is_vacant`, this node claims leadership at once. That
+    /// is set if no other node takes part, or if this node led when its connection broke, as the others' connections
+    /// probably did too.
     pub(crate) fn handle_connected(&mut self, is_vacant: bool, now: Instant) {
         self.state = State::Follower(if is_vacant { now } else { now + LEADER_TIMEOUT });
     }

@@ -67,7 +67,7 @@ impl<'b> Publisher<'b> {
         let args: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
         let can_probe = match link.request(&args).await {
             Ok(()) => true,
-            // A single node that only receives works on a replica too.
+            // A read-only replica is an error only if this node publishes or is in a cluster.
             Err(LinkError::Refused(why)) if is_read_only(&why) && needs_primary => {
                 return Err(LinkError::Replica);
             }

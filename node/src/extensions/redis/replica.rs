@@ -1,7 +1,7 @@
 //! Redirects the nodes of a cluster from a Redis replica to its primary.
 //!
-//! A replica passes a `PUBLISH` only to its own subscribers. Nodes on two replicas would each win their own election,
-//! and both would deliver every message.
+//! A replica passes a `PUBLISH` only to its own subscribers. Nodes on two replicas would each win the bridge's leader
+//! election, and both would deliver every message.
 //!
 //! Invariant: a bridge that publishes never connects to the primary that a replica names. After a failover it waits
 //! until its URL leads to a primary.
@@ -23,7 +23,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a replica reports about its primary.
 struct Replica {
-    /// `None` if Redis refuses `ROLE`.
+    /// The primary's URL. `None` if the replica does not reveal it, as when an ACL forbids `ROLE`.
     primary: Option<RedisUrl>,
     /// Whether the primary is known to be unavailable to the replica too, as in a failover.
     is_detached: bool,
@@ -45,7 +45,8 @@ pub(super) async fn leave(
     Ok(link)
 }
 
-/// Fails if the URL leads to a replica whose primary works, but not for this node. An outage of Redis is no failure.
+/// Fails if the Redis URL leads to a replica that is connected to its primary, but this node cannot use that primary.
+/// An outage of Redis is not an error.
 pub(crate) async fn check_before_start(config: &NodeConfig) -> Result<(), LinkError> {
     let settings = &config.bridge.redis;
     let Some(url) = settings.url.as_ref().filter(|_| follows_replicas(config)) else { return Ok(()) };
@@ -62,7 +63,7 @@ fn follows_replicas(config: &NodeConfig) -> bool {
 }
 
 impl Replica {
-    /// `None` if the server is a primary, or does not reveal its role.
+    /// Queries a Redis server's role. `None` if the server is a primary, or does not reveal its role.
     async fn of(link: &mut Link, url: &RedisUrl) -> Result<Option<Replica>, LinkError> {
         match link.query_nested(&[b"ROLE"]).await {
             Ok(reply) => Ok(Replica::from_role(&reply, url)),

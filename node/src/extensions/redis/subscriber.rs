@@ -81,7 +81,8 @@ struct Subscriber<'a, 'b> {
 }
 
 impl Subscriber<'_, '_> {
-    /// `led` is whether this node was the leader on its previous connection, if it has had one.
+    /// Subscribes and handles messages until the connection fails. `led` is whether this node was the bridge's leader
+    /// on its previous connection; `None` on the first connection.
     async fn run(&mut self, led: Option<bool>) -> Result<!, LinkError> {
         let is_vacant = match led {
             Some(led) => led,
@@ -132,7 +133,8 @@ impl Subscriber<'_, '_> {
         }
     }
 
-    /// Whether no other node takes part in the election, so that waiting for a heartbeat would only lose messages.
+    /// Whether no other node subscribes to the election channel. Waiting for a leader's heartbeat would then only lose
+    /// messages.
     async fn is_first_node(&mut self) -> Result<bool, LinkError> {
         match self.link.query(&[b"PUBSUB", b"NUMSUB", self.bridge.channels.election().as_bytes()]).await {
             Ok(reply) => Ok(matches!(reply[..], [_, Part::Integer(0)])),

@@ -1,4 +1,5 @@
-//! The kinds of problems that `api::status` lists. Programs and alerts depend on these words.
+//! The kinds of problems that `api::status` lists. Their names must stay stable, because programs and alerts depend on
+//! them.
 
 use super::Label;
 

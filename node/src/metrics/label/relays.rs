@@ -19,7 +19,7 @@ label! {
 }
 
 impl RelayCause {
-    /// Reads a label value. A later release may have others, which count as [`RelayCause::Version`].
+    /// Parses a label value. An unknown value, as from a later release, counts as [`RelayCause::Version`].
     pub(crate) fn parse(text: &str) -> RelayCause {
         RelayCause::ALL.iter().copied().find(|cause| cause.as_str() == text).unwrap_or(RelayCause::Version)
     }

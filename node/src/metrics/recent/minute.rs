@@ -1,4 +1,4 @@
-//! The last minute by event name.
+//! The counters of each event name during the last minute.
 //!
 //! Invariant: the minute consists of 60 whole seconds, so a steady rate gives a steady count. Times are Unix seconds.
 
@@ -10,7 +10,7 @@ use crate::metrics::events::Totals;
 
 const SECONDS: u64 = 60;
 
-/// The values of each listed event name.
+/// The counters of each event name that the metrics list separately.
 pub(crate) type ByName = BTreeMap<String, Totals>;
 
 pub(crate) fn add_by_name(sums: &mut ByName, more: ByName) {
@@ -22,9 +22,10 @@ pub(crate) fn add_by_name(sums: &mut ByName, more: ByName) {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The values since the start, at the last call of [`LastMinute::record`].
+    /// The counters since the node's start, as of the last call of [`LastMinute::record`].
     totals: ByName,
-    /// The increases in each second, by its end. They are encoded, because most of their counters are 0.
+    /// For each second: its end as Unix time, and how much the counters rose in it. The increases are serialized to
+    /// save memory, because most are 0.
     seconds: VecDeque<(u64, Box<[u8]>)>,
     is_full: bool,
 }
@@ -33,7 +34,8 @@ struct State {
 pub(crate) struct LastMinute(Mutex<State>);
 
 impl LastMinute {
-    /// Ends a second. `totals` are the values since the start.
+    /// Records how much the counters rose in the second that ends at `now`. `totals` are the counters since the node's
+    /// start.
     pub(crate) fn record(&self, now: u64, totals: ByName) {
         let state = &mut *self.0.lock();
         let increase = |name: &str, totals: &Totals| {
@@ -43,13 +45,14 @@ impl LastMinute {
         let increases = BTreeMap::from_iter(increases.filter(|(_, increase)| *increase != Totals::default()));
         state.seconds.push_back((now, postcard::to_extend(&increases, Vec::new()).unwrap_or_default().into()));
         let count = state.seconds.len();
-        // The wall clock can be set back.
+        // Keep only the last minute. Also drop seconds in the future, because the wall clock can be set back.
         state.seconds.retain(|(time, _)| *time <= now && now < time + SECONDS);
         state.is_full |= state.seconds.len() < count;
         state.totals = totals;
     }
 
-    /// The length of the period in seconds, and its values. `None` until a minute has passed.
+    /// The length of the period in seconds (a minute), and the counters by event name for it. `None` until a minute has
+    /// been recorded.
     pub(crate) fn read(&self) -> Option<(u64, ByName)> {
         let (state, mut sums) = (self.0.lock(), ByName::new());
         for (_, increases) in &state.seconds {

@@ -12,7 +12,7 @@ use super::{KEPT_SECONDS, Steps, Traffic};
 
 const BYTES_MAX: usize = 2 << 20;
 
-/// One run of a node: its ordinal and its generation.
+/// Identifies one run of a node's process: the node's number (ordinal) and the run's generation.
 pub(crate) type Run = (u16, u64);
 
 /// An encoded [`Traffic`], with the end of its interval in Unix seconds.
@@ -20,7 +20,7 @@ type Point = (u64, Box<[u8]>);
 
 #[derive(Debug, Default)]
 struct Series {
-    /// Oldest first.
+    /// The peer's traffic in each interval, oldest first.
     points: VecDeque<Point>,
     bytes: usize,
     /// The last Unix second at which the peer was known to run.
@@ -56,7 +56,8 @@ impl Series {
 pub(crate) struct PeerTraffic(Mutex<BTreeMap<Run, Series>>);
 
 impl PeerTraffic {
-    /// Keeps the points that are new. They must be in the order of their times.
+    /// Stores the traffic `points` that a peer has sent, skipping those already stored. `points` must be sorted by
+    /// time.
     pub(crate) fn record(&self, run: Run, points: &[Traffic], now: u64) {
         let all = &mut *self.0.lock();
         let series = all.entry(run).or_default();
@@ -67,7 +68,7 @@ impl PeerTraffic {
         }
     }
 
-    /// Notes which peers are alive, and drops what is too old. Call it every second.
+    /// Records which peers are alive at `now`, and drops traffic data older than `KEPT_SECONDS`. Call it every second.
     pub(crate) fn review(&self, alive: impl Iterator<Item = Run>, now: u64) {
         let all = &mut *self.0.lock();
         for run in alive {
@@ -75,7 +76,7 @@ impl PeerTraffic {
         }
         let horizon = now.saturating_sub(KEPT_SECONDS);
         all.retain(|_, series| {
-            // The last point before the horizon has the gauges at that time.
+            // Keep the last point before `horizon`, because it holds the gauges' values at that time.
             while series.points.get(1).is_some_and(|(time, _)| *time <= horizon) {
                 series.drop_oldest();
             }
@@ -83,7 +84,7 @@ impl PeerTraffic {
         });
     }
 
-    /// The traffic of all runs but those in `except`, for each interval that has any.
+    /// The summed traffic of all peer processes but those in `except`, for each interval of `steps` that has any.
     pub(crate) fn read(&self, steps: Steps, except: &[Run]) -> Vec<Traffic> {
         let all = self.0.lock();
         let wanted = Vec::from_iter(all.iter().filter(|(run, _)| !except.contains(run)).map(|(_, series)| series));

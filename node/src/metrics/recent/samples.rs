@@ -1,6 +1,6 @@
 //! This node's gauges and counters, every two seconds.
 //!
-//! Invariant: it holds one hour of samples. Times are Unix seconds.
+//! Invariant: one hour of samples is kept. Times are Unix seconds.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::{KEPT_SECONDS, SAMPLE_SECONDS};
 use crate::metrics::{CauseClass, CloseReason, Label as _};
 
-/// The number of connections, and the values of counters.
+/// A snapshot of this node's connection gauges and cumulative counters at one time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
     pub(crate) time: u64,
@@ -27,10 +27,10 @@ pub(crate) struct Sample {
 pub(crate) struct Samples(Mutex<VecDeque<Sample>>);
 
 impl Samples {
-    /// Keeps the first sample of each period.
+    /// Stores `sample` if it is the first in its period of `SAMPLE_SECONDS`, and drops the samples that are too old.
     pub(crate) fn record(&self, sample: Sample) {
         let samples = &mut *self.0.lock();
-        // The wall clock can be set back.
+        // Drop samples from the future, because the wall clock can be set back.
         samples.truncate(samples.partition_point(|old| old.time <= sample.time));
         if samples.back().is_none_or(|last| last.time / SAMPLE_SECONDS < sample.time / SAMPLE_SECONDS) {
             samples.drain(..samples.partition_point(|old| old.time + KEPT_SECONDS < sample.time));

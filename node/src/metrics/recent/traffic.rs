@@ -9,7 +9,7 @@ use super::{SAMPLE_SECONDS, Sample};
 use crate::metrics::{CauseClass, CloseReason, Label};
 
 const STEPS_MAX: u64 = 180;
-/// How long the nodes have to take a sample before it is read.
+/// How long after an interval's end a chart includes it, so that all nodes have had time to take their sample.
 const SAMPLING_MS: u64 = 500;
 
 /// `count` intervals of `seconds` each. The last ends at the Unix second `end`.
@@ -103,7 +103,7 @@ impl Traffic {
     }
 }
 
-/// The counters that have risen, by the values of their label.
+/// How much each counter has risen from `start` to `end`, keyed by label value. Unchanged counters are omitted.
 fn increases<L: Label>(start: &[u64], end: &[u64]) -> BTreeMap<String, u64> {
     let all = L::ALL.iter().map(|label| (label.as_str(), end[label.index()] - start[label.index()]));
     all.filter(|(_, count)| *count > 0).map(|(label, count)| (label.to_owned(), count)).collect()

@@ -1,6 +1,7 @@
 //! The utilization of the busiest worker's event loop, for each second of the last hour.
 //!
-//! Invariant: a report counts for the seconds that it covers, because a busy worker sends it late.
+//! Invariant: a worker's report is attributed to the seconds that it covers, not to its arrival, because a busy worker
+//! sends it late.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 
 use super::KEPT_SECONDS;
 
-/// Percentages by Unix second. A second has none if no linked worker measures its utilization.
+/// The busiest worker's event loop utilization in percent, by Unix second. A second is absent if no linked worker
+/// measured its utilization.
 #[derive(Debug, Default)]
 pub(crate) struct Utilization(Mutex<BTreeMap<u64, u8>>);
 
@@ -25,7 +27,7 @@ impl Utilization {
         }
     }
 
-    /// The mean of an interval's seconds, from 0 to 1.
+    /// The mean utilization, from 0 to 1, between the Unix seconds `start` and `end`. `None` without any measurement.
     pub(crate) fn mean(&self, start: u64, end: u64) -> Option<f64> {
         let seconds = self.0.lock();
         let percents = seconds.range(start.min(end)..end).map(|(_, percent)| f64::from(*percent));

@@ -1,4 +1,5 @@
-//! What `/proc` shows about other processes, for `starling start`. One that has ended or is not readable is left out.
+//! What `/proc` shows about other processes, for `starling start`. A process that has ended or is not readable is left
+//! out.
 
 use std::{
     collections::HashSet,
@@ -47,7 +48,7 @@ pub(crate) fn program_of(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
-/// The command line of a process, with its program.
+/// The command line of a process, including the program's name. Empty if it cannot be read.
 pub(crate) fn arguments_of(pid: u32) -> Vec<String> {
     Process::new(pid.cast_signed()).and_then(|process| process.cmdline()).unwrap_or_default()
 }

@@ -1,9 +1,10 @@
 //! The idempotency keys of a slot's recent publishes.
 //!
-//! Every stored event of a worker has a key of the form `\x01WORKER-NUMBER`. Those are kept as numbers, with a hash of
-//! their room. Any other key is kept as it is.
+//! Every stored event of a worker has a key of the form `\x01WORKER-NUMBER`. Such *numbered* keys are stored compactly,
+//! as the number and a hash of the room. Any other key is stored as a string.
 //!
-//! Invariant: a key is remembered in its room for `ID_WINDOW`, unless the slot has more than `MAX` newer ones of its kind.
+//! Invariant: a key is remembered in its room for `ID_WINDOW`, unless the slot has more than `MAX` newer keys of the
+//! same form (numbered or not).
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -18,7 +19,8 @@ use crate::{room::RoomKey, slot::log::Position};
 /// How long a publisher's `id` is remembered.
 pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
 const NUMBERED_PREFIX: char = '\u{1}';
-/// An estimate of the memory of a key that is kept as it is: two strings, and their places in a table and a queue.
+/// The estimated memory of an idempotency key that is stored as text: two strings, and their entries in a hash table
+/// and a queue.
 const KEY_BYTES: usize = 384;
 
 type Key = (RoomKey, ByteString);
@@ -46,7 +48,7 @@ impl Ids {
         self.positions.get(&(room.clone(), id.clone())).copied()
     }
 
-    /// Records the position for an `id`. One that is known keeps its original expiry time.
+    /// Records the log position of the publish with this idempotency key. A known key keeps its original expiry time.
     pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, position: Position, now: Instant) {
         if let Some((source, number)) = parse(id) {
             let tag = tag(room);
@@ -64,8 +66,9 @@ impl Ids {
         }
     }
 
-    /// All remembered ids, with their rooms. A numbered id stores only a hash of its room. If `rooms` has no room with
-    /// that hash, the id gets a placeholder key that [`Ids::record`] understands.
+    /// All remembered idempotency keys, with their rooms and positions. A key of the form `\x01WORKER-NUMBER` is stored
+    /// with only a hash of its room. If no room in `rooms` has that hash, the key is returned with a placeholder room
+    /// that [`Ids::record`] understands.
     pub(crate) fn recorded<'a>(
         &self,
         rooms: impl Iterator<Item = &'a RoomKey>,
@@ -79,7 +82,7 @@ impl Ids {
         numbered.chain(others.map(|((room, id), position)| (room, id, position)))
     }
 
-    /// Evicts the ids whose window has passed.
+    /// Evicts the idempotency keys that are older than `ID_WINDOW`.
     pub(crate) fn expire(&mut self, now: Instant) {
         self.numbered.expire(now);
         self.expire_keys(now);
@@ -106,7 +109,8 @@ impl Ids {
     }
 }
 
-/// The source and the number of an id, if formatting them gives that id again.
+/// Splits an idempotency key of the form `\x01SOURCE-NUMBER`. `None` for any other key, and for a number with a leading
+/// `0` or `+`, because the key could not be rebuilt from its parts.
 fn parse(id: &str) -> Option<(&str, u64)> {
     let (source, number) = id.strip_prefix(NUMBERED_PREFIX)?.rsplit_once('-')?;
     Some((source, number.parse().ok().filter(|_| !number.starts_with(['0', '+']))?))
@@ -163,7 +167,8 @@ mod tests {
     #[test]
     fn two_minutes_of_3000_events_a_second_to_ever_new_rooms_take_less_than_8_mib() {
         let (mut ids, now) = (Ids::default(), clock::now());
-        // One slot's share of the events in 136 s: the window, plus the interval between two sweeps.
+        // Record one slot's share of 3,000 events per second for 136 s: `ID_WINDOW`, plus the interval between two
+        // sweeps.
         for n in 0..136 * 3_000 / u64::from(crate::SLOTS) {
             let time = now + Duration::from_millis(n * 1_365);
             ids.record(&RoomKey::new("/", &format!("job:{n}")), &id(1 + n * 4_096), at(n), time);

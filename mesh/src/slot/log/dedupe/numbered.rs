@@ -10,14 +10,15 @@ use std::{borrow::Borrow, time::Instant};
 use super::rows::Rows;
 use crate::slot::log::Position;
 
-/// The number of a slot's newest publishes that stay until they expire.
+/// The newest this many publishes of a slot are remembered until they expire. Older ones may be evicted early.
 pub(super) const MAX: usize = 16_384;
-/// An early eviction visits every row, so it removes this many at once.
+/// How far the number of remembered publishes may exceed `MAX`. An eviction visits every row, so it removes the excess
+/// in one batch.
 const MARGIN: usize = MAX / 8;
 /// The column of a row that holds its expiry time.
 const UNTIL: usize = 4;
 
-/// What is remembered of a publish.
+/// A recent publish, remembered for deduplication: its sequence number, and the log position that it got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Remembered {
     pub(super) number: u64,
@@ -32,13 +33,13 @@ impl Remembered {
     }
 }
 
-/// Publishes by source and number.
+/// The log positions of recent publishes, keyed by their sender (`S`) and sequence number, for deduplication.
 #[derive(Debug)]
 pub(super) struct Numbered<S> {
-    /// Sorted by source.
+    /// Each sender with the rows of its publishes, sorted by sender.
     sources: Vec<(S, Rows<5>)>,
     len: usize,
-    /// The origin of the rows' expiry times, which are in milliseconds.
+    /// The instant from which the rows' expiry times are counted, in milliseconds.
     began: Option<Instant>,
 }
 
@@ -58,7 +59,7 @@ impl<S: Ord> Numbered<S> {
         now.is_none_or(|now| self.millis(now) < row[UNTIL]).then(|| Remembered::of(row))
     }
 
-    /// Remembers a publish until `until`. One that is still remembered keeps its original expiry time.
+    /// Remembers a publish until `until`. A publish that is still remembered keeps its original expiry time.
     pub(super) fn record<Q: Ord + ToOwned<Owned = S> + ?Sized>(
         &mut self,
         source: &Q,
@@ -97,7 +98,7 @@ impl<S: Ord> Numbered<S> {
         self.retain_rows(|source, _| keeps(source));
     }
 
-    /// The bytes in use. `heap` returns those that a source has allocated.
+    /// The bytes of memory that this table uses. `heap` returns the heap bytes of one source key.
     pub(super) fn memory(&self, heap: impl Fn(&S) -> usize) -> usize {
         let rows: usize = self.sources.iter().map(|(source, rows)| heap(source) + rows.memory()).sum();
         rows + self.sources.capacity() * size_of::<(S, Rows<5>)>()

@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //! - Rows are sorted by their first number, the key, and each key occurs once.
-//! - A chunk holds at least one row. Each number is coded as its difference from the one above it.
+//! - A chunk holds at least one row. Each number is encoded as its difference from the same column of the previous row.
 
-/// The rows of a full chunk. A lookup decodes one chunk.
+/// The number of rows in a full chunk. It bounds the cost of a lookup, which decodes one chunk.
 const CHUNK_ROWS: usize = 64;
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl<const N: usize> Chunk<N> {
     }
 }
 
-/// Rows of `N` numbers. Adding a row with the highest key is the cheap case.
+/// A compact table of rows of `N` numbers, sorted by the first number (the key). Inserting is cheapest in key order.
 #[derive(Debug, Default)]
 pub(super) struct Rows<const N: usize> {
     chunks: Vec<Chunk<N>>,
@@ -74,7 +74,7 @@ impl<const N: usize> Rows<N> {
         chunk.iter().find(|row| row[0] >= key).filter(|row| row[0] == key)
     }
 
-    /// Adds a row, or replaces the one with its key.
+    /// Adds a row, or replaces the row that has the same key (its first number).
     pub(super) fn insert(&mut self, row: [u64; N]) {
         let at = self.chunk_of(row[0]);
         if let Some(chunk) = self.chunks.get(at) {
@@ -93,7 +93,7 @@ impl<const N: usize> Rows<N> {
         if let Some(chunk) = self.chunks.last_mut().filter(|chunk| chunk.count < CHUNK_ROWS) {
             return chunk.push(row);
         }
-        // Most tables have a few chunks, and `push` would double the space.
+        // Grow by exactly one, because most tables have only a few chunks, and `push` would double the capacity.
         self.chunks.reserve_exact(1);
         self.chunks.push(Chunk::of(&[row]));
     }
@@ -128,7 +128,7 @@ impl<const N: usize> Rows<N> {
         coded + self.chunks.capacity() * size_of::<Chunk<N>>()
     }
 
-    /// The index of the chunk that holds `key` or the next higher one.
+    /// The index of the first chunk whose last key is at least `key`, or the number of chunks if there is none.
     fn chunk_of(&self, key: u64) -> usize {
         if self.chunks.last().is_none_or(|chunk| chunk.last[0] < key) {
             return self.chunks.len();

@@ -17,7 +17,7 @@ use crate::{
 const LOG_AGE_MS: u64 = 300_000;
 /// A report lists at most this many remaining rooms for each evicted one, which bounds its cost.
 const REMAINING_PER_EVICTED: usize = 4;
-/// What a room's record takes besides its key and its cached frames: its fields, and its share of a table.
+/// The bytes of a room's in-memory state besides its key and its cached frames: its fields, and its hash table entry.
 const ROOM_BYTES: usize = size_of::<SlotRoom>() + 112;
 
 impl SlotLog {
@@ -59,13 +59,14 @@ impl SlotLog {
         }
     }
 
-    /// For each room that [`SlotLog::evict_upto`] can evict: the time of its newest frame, and the memory of its record.
+    /// For each room that [`SlotLog::evict_upto`] can evict: the time of its newest frame, and the bytes of its
+    /// in-memory state.
     pub(crate) fn evictable(&self, limits: &Limits) -> impl Iterator<Item = (u64, usize)> {
         let rooms = self.rooms.iter().filter(|(key, room)| is_evictable(key, room, limits));
         rooms.map(|(key, room)| (room.newest_ms, ROOM_BYTES + key.as_bytes().len()))
     }
 
-    /// Evicts the records of rooms without members whose newest frame is from `time_ms` or earlier.
+    /// Evicts the in-memory state of the evictable rooms whose newest frame is from `time_ms` or earlier.
     pub(crate) fn evict_upto(&mut self, time_ms: u64, limits: &Limits) {
         let evicted = self.rooms.extract_if(|key, room| room.newest_ms <= time_ms && is_evictable(key, room, limits));
         for (_, room) in evicted {
@@ -76,7 +77,8 @@ impl SlotLog {
         self.rooms.shrink_to(2 * self.rooms.len());
     }
 
-    /// On a copy: adopts the watermark of a backfill, or a higher one if this node has evicted a room above it.
+    /// On a copy of the slot: adopts the backfill source's watermark, which bounds the last offset of every room that
+    /// is not in memory. Uses a higher value if this node has itself evicted a room with a later offset.
     pub(crate) fn import_watermark(&mut self, watermark: u64) {
         self.watermark = watermark.max(self.evicted_upto);
     }
@@ -106,8 +108,8 @@ impl SlotLog {
     }
 }
 
-/// Whether memory pressure may evict a room's record. One without a frame exists only for its members, and the first
-/// sweep after they have left removes it.
+/// Whether memory pressure may evict a room's in-memory state. A room without any frame is exempt: it exists only for
+/// its members, and the first sweep after they have left removes it.
 fn is_evictable(key: &RoomKey, room: &SlotRoom, limits: &Limits) -> bool {
     room.newest_ms > 0 && !room.is_occupied() && room.last_assigned == room.last && limits.is_evictable(key)
 }

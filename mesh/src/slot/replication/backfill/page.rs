@@ -61,7 +61,7 @@ pub(super) struct PageRequest {
     pub(super) step: BackfillStep,
     /// The offset of the last frame that the requester needs, and the term of that frame.
     pub(super) fence: (u64, TermId),
-    /// For a page of rooms: the requester's disk has all frames up to this offset.
+    /// The requester's disk already has all frames up to this offset. Used only when requesting a page of rooms.
     pub(super) since: u64,
 }
 

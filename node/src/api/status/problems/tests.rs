@@ -10,7 +10,7 @@ use crate::api::cluster::{LinkReport, MemberReport, OpenReport};
 #[serde(deny_unknown_fields)]
 struct Row {
     name: String,
-    /// The changes to the facts of a healthy cluster, by JSON pointer.
+    /// The values that this test case overwrites in the JSON of a healthy cluster, keyed by JSON pointer.
     set: Map<String, Value>,
     problems: Vec<Problem>,
 }
@@ -19,7 +19,7 @@ fn table() -> Vec<Row> {
     serde_json::from_str(include_str!("table.json")).unwrap()
 }
 
-/// Three instances with one process each, as `a` sees them.
+/// The status input of a healthy cluster, as JSON: three instances with one process each, as node `a` sees them.
 fn healthy() -> Value {
     let member = |(name, ordinal)| MemberReport {
         connections: Some(0),

@@ -10,13 +10,13 @@ use tokio::sync::mpsc;
 
 const LINE_BYTES_MAX: u64 = 1_024;
 
-/// Each line of the input: yes, no, or neither.
+/// The lines of standard input, each parsed as yes (`Some(true)`), no (`Some(false)`) or neither (`None`).
 pub(super) struct Answers(mpsc::Receiver<Option<bool>>);
 
 impl Answers {
     pub(super) fn open() -> io::Result<Answers> {
         let (to, lines) = mpsc::channel(1);
-        // A read cannot be cancelled, and the runtime would wait for one in its own threads.
+        // Use a separate thread, because a read of stdin cannot be cancelled, and would block the runtime's shutdown.
         thread::Builder::new().name("answers".to_owned()).spawn(move || {
             let mut line = Vec::new();
             while io::stdin().lock().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0)
@@ -33,7 +33,7 @@ impl Answers {
         loop {
             print(format_args!("{question} [y/n] "));
             let line = self.0.recv().await;
-            // A terminal has shown the line itself.
+            // Echo the answer, unless a terminal has already shown what was typed.
             if line.is_none() || !io::stdin().is_terminal() {
                 print_line(line.flatten().map_or("", |is_yes| if is_yes { "y" } else { "n" }));
             }
@@ -56,7 +56,7 @@ pub(super) fn print_line(line: impl Display) {
     print(format_args!("{line}\n"));
 }
 
-/// A closed pipe is ignored.
+/// Prints to standard output and flushes it. Errors, such as a closed pipe, are ignored.
 fn print(text: impl Display) {
     let mut output = io::stdout().lock();
     let _ = write!(output, "{text}").and_then(|()| output.flush());

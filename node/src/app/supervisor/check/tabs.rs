@@ -6,8 +6,8 @@ const TOO_FEW: &str = "That shows nothing yet: fewer than two tabs are connected
 const ONE_PROCESS: &str = "That shows nothing yet: the tabs that share a room are all on one process. Leave them open, \
                            and join that room from one more tab.";
 
-/// What the person must change for a valid test, if anything. `must_spread` is false if one process has all members of
-/// a room in production too.
+/// What the person who runs `starling check` must change about the open browser tabs for a valid test, if anything.
+/// `must_spread` is false if all members of a room share one process in production too.
 pub(super) fn obstacle(memberships: &Memberships, must_spread: bool) -> Option<&'static str> {
     let is_shared = |occupancy: &Occupancy| occupancy.members() > 1;
     let mut shared = Vec::from_iter(memberships.rooms().map(|(_, occupancy)| occupancy).filter(is_shared));

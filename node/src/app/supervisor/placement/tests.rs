@@ -6,7 +6,7 @@ const OWN: u16 = 8080;
 const OTHER: u16 = 9000;
 const REASON: &str = "it has an obstacle";
 
-/// Adds the fact that a word of the table stands for.
+/// Applies one word from a row of `table.txt` to the test's `server` or `command`.
 fn apply(word: &str, server: &mut Server, command: &mut Command) {
     let port = if word.ends_with("=other") { OTHER } else { OWN };
     match word.trim_end_matches("=other") {
