@@ -28,7 +28,10 @@ export type ErrorCode =
 /** Control characters, line and paragraph separators, and bidirectional overrides and isolates. */
 const UNPRINTABLE = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu;
 
-/** A message can contain a client's text, such as a room. That must not start a line or control a terminal. */
+/**
+ * Escapes control characters, because a message can contain a client's text, such as a room name, which must not forge
+ * a log line or control a terminal.
+ */
 function printable(text: string): string {
   return text.replace(UNPRINTABLE, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }

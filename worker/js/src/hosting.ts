@@ -12,13 +12,13 @@ export interface Hosting {
   readonly server: Server | undefined;
   /** The private port for pages. */
   readonly port: number | undefined;
-  /** Whether the application has closed the server whose pages the node forwards. */
+  /** Whether the application has closed the HTTP server to which the node forwards ordinary HTTP requests. */
   readonly isClosed: boolean;
   readonly router: { readonly token: string };
   peerOf(address: string): string;
   /**
-   * Passes a request that has reached the engine without the node on to the node. Returns false if it cannot.
-   * `args` are those of the event `request` or `upgrade`.
+   * Relays to the node an Engine.IO request that has reached this process directly. Returns false if it cannot. `args`
+   * are the arguments of the HTTP server's `request` or `upgrade` event.
    */
   relay(args: unknown[]): boolean;
 }

@@ -23,7 +23,10 @@ const UNSUPPORTED =
   "the application has a custom parser, and Starling supports only the default format, also with a replacer and a " +
   "reviver, and MessagePack: remove the option parser from the server and its clients";
 
-/** Replaces a MessagePack parser with one for the default format, and throws for a parser with any other. */
+/**
+ * Replaces the server's MessagePack parser with one for Socket.IO's default format. Throws if the server's parser has
+ * neither format.
+ */
 export function adoptParser(io: Server): void {
   if (hasUnknownFormat(io)) throw new StarlingError("unsupported", UNSUPPORTED);
   if (hasDefaultFormat(io)) return;

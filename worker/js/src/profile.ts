@@ -34,7 +34,10 @@ export class Profiler {
   readonly #sent = new WeakMap<Link, string>();
   #handlers = false;
   #presence: true | undefined;
-  /** Whether the application handles its stop signal. It stays true, because the signal removes a `once` listener. */
+  /**
+   * Whether the application has had a listener for its stop signal. It is never reset, because a `once` listener is
+   * removed when the signal arrives.
+   */
   #handlesSignal = false;
   #isClosing = false;
   #lingers = false;
@@ -86,8 +89,8 @@ export class Profiler {
   }
 
   /**
-   * Reports that the worker is closing, so that a node in shutdown closes its port. The worker waits for its last HTTP
-   * request, and an open port would bring new ones.
+   * Reports to the nodes that the worker is closing, so that a node in shutdown closes its port. Otherwise new HTTP
+   * requests would keep arriving while the worker waits for the last one to end.
    */
   noteClosing(): void {
     this.#isClosing = true;

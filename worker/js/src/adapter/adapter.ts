@@ -29,7 +29,10 @@ import type { Peers } from "./peers.js";
 import { unwatched } from "./room_reads.js";
 import { flagsOf, spellingsOf } from "./rooms.js";
 
-/** `typed` repeats the room names with their types (number or text). A worker of 0.7.0 neither sends nor reads it. */
+/**
+ * A query to the other workers. `typed` repeats the room names with their types (number or text). A worker of 0.7.0
+ * neither sends nor reads `typed`.
+ */
 type Query = Target & { typed?: Pick<Target, "rooms" | "except">; roomsOnly?: boolean };
 
 export interface Services {
@@ -109,7 +112,8 @@ export class StarlingAdapter extends Adapter {
   }
 
   /**
-   * Records the joins that the node reports in JOINED. An untyped name is skipped if the socket is in 7 or "7" already.
+   * Records the joins that the socket's node has reported in JOINED. A name without a type stands for both a number and
+   * its text, as 7 and "7", and is skipped if the socket is already in either room.
    */
   joinedAtNode(socket: Socket, names: string[]): void {
     for (const { room, isUntyped } of names.map(parseTypedName)) {
@@ -316,12 +320,13 @@ export class StarlingAdapter extends Adapter {
   }
 
   /**
-   * Keeps the later operations of other senders from overtaking a join or a leave. Call it before updating the tables.
+   * Keeps the later operations of other workers and emitters from overtaking a socket's join or leave. Call it before
+   * updating the adapter's room tables.
    */
   #share(link: Link, socket: Socket, change: "join" | "leave", rooms: Room[]): void {
     const has = (room: Room): boolean => unwatched(() => this.sids.get(socket.id)?.has(room) ?? false);
-    // This process's own node detects a delayed join itself. Another node may have joins that it has not reported yet,
-    // so a leave can have an effect there even if the tables lack the room.
+    // The node that started this process detects a delayed join itself. Any other node may have applied joins that it
+    // has not reported yet, so a leave can have an effect there even if the adapter's tables lack the room.
     const isNeeded =
       change === "join"
         ? !link.isToOwnNode && !rooms.every(has)
@@ -355,7 +360,10 @@ export class StarlingAdapter extends Adapter {
   }
 }
 
-/** The rooms in the adapter's tables that a socket leaves with this one: an untyped name stands for both 7 and "7". */
+/**
+ * The entries of the adapter's tables that a socket leaves when it leaves `room`. If its node stores the membership
+ * without a type, these are both the number and its text, as 7 and "7".
+ */
 function keysToLeave(socket: Socket | undefined, room: Room): Room[] {
   return (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : [...spellingsOf([room])];
 }

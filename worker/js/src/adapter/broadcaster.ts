@@ -1,7 +1,8 @@
 // Sends broadcasts: at most one frame per node, whatever the number of recipients.
 //
-// Invariant: all messages for history rooms are submitted through one link until its node is silent or gone, so their
-// owners store them in the order of issue. Without any link they wait, for as long as the backlog keeps their markers.
+// Invariant: all messages for rooms with a history are submitted through one link until its node is silent or gone, so
+// the rooms' owner nodes store them in the order of issue. Without any link the messages wait, for as long as the
+// backlog of unconfirmed operations keeps them.
 
 import { type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
@@ -74,8 +75,8 @@ export class Broadcaster {
   }
 
   /**
-   * Updates the rooms' retained event after a broadcast that was not sent as PUBLISH. With `isValue` the packet becomes
-   * the retained event; otherwise the node deletes the one that it has.
+   * Updates the rooms' retained event (the one sent at every join) after a broadcast that was not sent as PUBLISH. With
+   * `isValue`, `packet` becomes the retained event; otherwise the node deletes the current one.
    */
   retain(target: Target, isValue: boolean, packet: Packet): void {
     const link = (this.#submitter ??= this.#chooseSubmitter());

@@ -21,13 +21,15 @@ export interface AdapterUse {
 }
 
 export interface AdapterOptions {
-  /** Only a supervisor sets it. Without it, the worker replaces an adapter and warns. */
+  /**
+   * The value of `--adapter` under `starling start`. If unset, the worker replaces the application's adapter and warns.
+   */
   adapter?: AdapterSetting | undefined;
-  /** Whether the application also runs in processes that have another parent. */
+  /** Whether the application runs in a Starling cluster, or the supervisor has started several processes of it. */
   hasPeers?: boolean;
 }
 
-/** `adapter` is the application's, if it has one. */
+/** Decides what the worker does with the application's own `adapter`, which is undefined if there is none. */
 export function modeOf({ adapter: setting = "replace", hasPeers }: AdapterOptions, adapter?: object): AdapterMode {
   if (!adapter) return setting === "keep" ? setting : "replace";
   if (setting !== "auto") return setting;
@@ -39,7 +41,10 @@ export function extendsClusterAdapter(adapter: object): boolean {
   return prototypesOf(adapter).some(isClusterAdapter);
 }
 
-/** Also checks the source, because the base class of several database adapters has the same name. */
+/**
+ * Whether this is the prototype of `@socket.io/cluster-adapter`. The class's source is checked too, because the base
+ * class of several database adapters has the same name.
+ */
 function isClusterAdapter({ constructor }: object): boolean {
   return CLUSTER_ADAPTER.test(constructor.name) && String(constructor).includes("process.send(");
 }

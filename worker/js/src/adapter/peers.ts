@@ -37,7 +37,10 @@ interface Pending {
   /** The absent workers that are no longer waited for. */
   omitted: string[];
   results: unknown[];
-  /** The request's timer, if it restarts for as long as a peer is absent (silent, but not yet considered gone). */
+  /**
+   * The request's timeout timer, which restarts while an awaited worker is silent but not yet considered gone.
+   * Undefined if the application has set the timeout explicitly.
+   */
   readonly postponed: NodeJS.Timeout | undefined;
   finish(error?: string): void;
 }
@@ -87,7 +90,10 @@ export class Peers {
     this.#handlers.set(type, { handler, ordered: true });
   }
 
-  /** Registers a handler for messages that `leave` or `sendTo` has sent. It runs before the link's next frame. */
+  /**
+   * Registers a handler for the messages that other workers send with `leave` or `sendTo`. The handler runs before the
+   * link's next frame is handled.
+   */
   onImmediate<Body>(type: string, handler: (body: Body) => void): void {
     this.#handlers.set(type, { handler, ordered: false });
   }
@@ -103,9 +109,9 @@ export class Peers {
   }
 
   /**
-   * Sends a request to all peers, and collects their results. It stops waiting for a peer that leaves, and waits for a
-   * silent one until that peer's clients have timed out. `timeout` cuts that wait short only with `isExplicit`, because
-   * an application that was written without an adapter does not expect the call to fail.
+   * Sends a request to all other workers, and collects their results. It stops waiting for a worker that leaves, and
+   * waits for a silent one until that worker's clients have timed out. `timeout` ends the wait for a silent worker only
+   * with `isExplicit`, because an application written without an adapter does not expect the call to fail.
    */
   request(type: string, body: unknown, timeout: number, isExplicit = false): Promise<Outcome> {
     const [request, receivers] = [++this.#lastRequest, this.#receivers()];
@@ -164,7 +170,7 @@ export class Peers {
     return [...new Set([...this.ids, ...this.#absent])];
   }
 
-  /** Stops waiting for the peers that are gone. */
+  /** Makes a pending request stop waiting for workers that are gone. Restarts its timeout if one is only silent. */
   #release(pending: Pending): void {
     for (const worker of pending.waiting) {
       if (this.#absent.has(worker)) {

@@ -25,7 +25,10 @@ export class StopDisconnects {
     this.#applies = condition;
   }
 
-  /** Notes a call of `fetchSockets`. The caller passes the sockets of other processes to the returned function. */
+  /**
+   * Records the start of a `fetchSockets` call. Pass the remote sockets of its result to the returned function, so that
+   * `isLocal` recognizes an application that then disconnects them one by one.
+   */
   beginFetch({ rooms }: BroadcastOptions): (remote: unknown[]) => void {
     if (rooms.size > 0 || !this.#applies()) return () => {};
     return (remote) => (remote as { id: string }[]).forEach(({ id }) => this.#listed.add(id));

@@ -1,8 +1,8 @@
 // Decides which broadcasts the nodes store. The nodes' settings can differ during a rolling deploy.
 //
-// A room has a history if any node's settings give it one, because the new code may already use it. An event is
-// replayed only if all nodes list its name, because the clients of any other node would not be recognized when they
-// reconnect. The same rule applies to a retained event, which the node stores separately.
+// A room has a history if any node's settings give it one, because the new code may already use it. An event is stored
+// for replay to joining sockets only if all nodes list its name, because a node that does not list it would not
+// recognize its clients when they reconnect. The same rule applies to retained events, which nodes store separately.
 
 import type { NodeSettings } from "../wire/inbound.js";
 import type { Target } from "../wire/outbound.js";
@@ -14,7 +14,7 @@ export class StorageRules {
   readonly #byNode = new Map<string, Pick<NodeSettings, "history" | "replay">>();
   #history: readonly string[] = [];
   #events = new Set<string>();
-  /** The names in `#events` that are retained events. */
+  /** The event names in `#events` that are in `replay.retain`: a room's latest such event is sent at every join. */
   #retained = new Set<string>();
   /** The `replay.rooms` of each node that has any. */
   #replayRooms: readonly string[][] = [];

@@ -22,7 +22,7 @@ const RESERVED: unknown[] = [
   "removeListener",
 ];
 
-/** As with the Redis emitter, a MessagePack client receives a date as one. */
+/** Encodes dates so that a MessagePack client receives a `Date` and not a string, as it does from the Redis emitter. */
 const encoder = new (parserWithDates("notepack").Encoder)();
 
 interface Selection {

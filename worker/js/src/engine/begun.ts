@@ -1,17 +1,20 @@
-// Tracks the promises and timers that an event handler has created. After the handler has joined a room, one of them
-// may still finish a check and remove the socket, so the room's replay waits for them.
+// Tracks the promises and timers that an event handler has created. After the handler has joined a socket to a room,
+// one of them may still fail an authorization check and remove the socket. The room's stored events are therefore
+// replayed to the socket only after they have finished.
 //
 // Async hooks record them, because calling `then` on a promise would hide its unhandled rejection.
 //
-// Invariant: the hooks are enabled only after a handler has joined a room, and during the call of one that is likely
-// to.
+// Invariant: the hooks are enabled only after a handler has joined a room, and during the call of a handler that is
+// likely to join one.
 
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
 import { delayOf, isPending } from "../hosts/node.js";
 import { isOwnTimer, performance } from "../timers.js";
 
-/** For how long after a join the handler's pending promises and timers can delay the replay. */
+/**
+ * For how long after a join the handler's pending promises and timers can delay the replay of the room's stored events.
+ */
 export const BEGUN_MS = 2000;
 /** The most promises and timers that are tracked for one handler, and the most event names in `hasJoined`. */
 const BEGUN_MAX = 512;
@@ -45,8 +48,8 @@ function removeRecorder(): void {
 }
 
 /**
- * Whether a promise or a timer is still pending. An interval is pending until its first run, and a timer with a delay
- * above `BEGUN_MS` never is.
+ * Whether a promise or a timer is still pending. An interval counts as pending until its first run. A timer with a
+ * delay above `BEGUN_MS` never counts.
  */
 function isOpen(begun: Begun): boolean {
   if (!("timer" in begun)) return isPending(begun);
@@ -79,8 +82,8 @@ export class Handler {
   }
 
   /**
-   * Calls the listener, and records its promises and timers, because it may start a check before it joins a room.
-   * Events whose handlers have run without ever joining are not recorded.
+   * Calls the listener, and records the promises and timers that it creates, because it may start an authorization
+   * check before it joins a room. Recording is skipped if earlier handlers of this event have never joined a room.
    */
   run<T>(call: () => T): T {
     if (hasJoined.get(this.#event) === false) return current.run(this, call);
@@ -118,7 +121,10 @@ export class Handler {
     return this.#hasOverflowed || this.#begun.length > 0;
   }
 
-  /** Drops the recorded promises. A timer or a connection that the handler has opened can keep this object alive. */
+  /**
+   * Frees the recorded promises, because a timer or a connection that the handler has opened can keep this object
+   * alive.
+   */
   forget(): void {
     if (this.#recorders === 0) this.#begun = [];
   }

@@ -192,7 +192,7 @@ export class Engine extends EventEmitter {
     if (this.#held) await new Promise<void>((resume) => this.#held!.push(resume));
     if (connection.readyState !== "opening") return;
     const isCompared = handshake.compare && !handshake.resumed;
-    // A listener may remove itself when it runs.
+    // Read this before the handshake runs, because a listener of the HTTP server may remove itself when it is called.
     const hasServerGuards = Boolean(isCompared && this.#guards?.hasGuards());
     const pending = this.#guards?.run(connection, handshake) ?? this.#decide(connection);
     const decided = "accepted" in pending ? pending : await pending;

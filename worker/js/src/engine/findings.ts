@@ -1,5 +1,6 @@
-// Describes what the application's guards have made of a handshake. A session moves to another instance only if the
-// guards of both have the same findings, so that a signed-in user does not become a guest there.
+// Computes digests of what the application's handshake checks ("guards": middleware and `allowRequest`) have added to a
+// request. A session moves to another instance only if the digests are equal on both, so that a signed-in user does not
+// become a guest there.
 //
 // Invariants: no code of the application runs here; what cannot be compared gets a digest that equals no other; the
 // digests of the properties together cover all that the single digest does.
@@ -15,25 +16,34 @@ import type { EngineRequest } from "./request.js";
 
 export const UNGUARDED: Findings = { digest: "", guarded: false, once: false };
 
-/** The levels of the request's properties down to which objects of a class are read. They lead to pools and caches. */
+/**
+ * How many levels below the request class instances are still read for its digest. The limit is low because such
+ * objects refer to pools and caches.
+ */
 const CLASS_DEPTH = 2;
 const PLAIN_DEPTH = 8;
-/** For each property of the request. */
+/** The most nested values that are read for one property of the request. A larger property never compares as equal. */
 const VALUES_MAX = 10_000;
-/** What Node.js puts on every request, and what belongs to the process. */
+/** The request properties that the digest skips: those that Node.js always sets, and those that differ by process. */
 const IGNORED = new Set([...Reflect.ownKeys(new IncomingMessage(undefined as unknown as Socket)), ...OF_PROCESS]);
-/** With more, only the digest of all is sent, because the handshake must fit into one frame between nodes. */
+/**
+ * The most request properties that get a digest each. With more, only the overall digest is sent, because the handshake
+ * must fit into one frame between nodes.
+ */
 const PROPERTIES_MAX = 100;
 const NAME_LENGTH_MAX = 100;
-/** 132 bits in base64. */
+/** The length of one property's digest in base64 characters: 132 bits. */
 const PROPERTY_DIGEST_LENGTH = 22;
 
 class Incomparable extends Error {}
 
-/** A property's name and its outline. */
+/** A property's name, and its value reduced to JSON that can be compared between processes. */
 type Entry = readonly [string, unknown];
 
-/** `once` is set if one of the guards runs only once for a session on a stock server. */
+/**
+ * Computes the digests by which nodes compare what the application's middleware has added to a handshake's request.
+ * `once` states that a stock server would run one of the checks only once per session.
+ */
 export function findingsOf(request: EngineRequest, once: boolean): Findings & { session: boolean } {
   const session = Boolean(knownSessionId(request)) && dataOf(request, "session") instanceof Object;
   const own = [request.url, request.headers, knownSessionId(request), dataOf(request.res, "locals")];
@@ -54,29 +64,33 @@ function digestOf(outline: unknown): string {
   return createHash("sha256").update(JSON.stringify(outline)).digest("base64url");
 }
 
-/** Properties whose names are shortened to the same one share a digest. */
+/**
+ * Computes a digest for each property, or none if there are too many. Names that are equal after truncation share one.
+ */
 function digestsOf(entries: Entry[]): Record<string, string> | undefined {
   if (entries.length > PROPERTIES_MAX) return undefined;
   const digests = new Map<string, string>();
   for (const entry of entries) {
-    // A node refuses JSON with half of a surrogate pair, which the encoding replaces.
+    // Truncation can split a surrogate pair, and a node refuses such JSON. Encoding as UTF-8 replaces the lone half.
     const name = Buffer.from(entry[0].slice(0, NAME_LENGTH_MAX)).toString();
     digests.set(name, digestOf([digests.get(name), entry]).slice(0, PROPERTY_DIGEST_LENGTH));
   }
   return Object.fromEntries(digests);
 }
 
-/** Splits an object that many guards add to. A value of another kind stays whole. */
+/**
+ * Splits an object such as `headers` into one entry per member, so that each gets a digest. Other values stay whole.
+ */
 function membersOf(name: string, outline: unknown): Entry[] {
   if (!(outline instanceof Entries)) return [[name, outline]];
   return Array.from(outline, ([key, member]) => [`${name}.${key}`, member]);
 }
 
-/** The outline of an object's properties, sorted by name. */
+/** An object's properties in comparable form, sorted by name. */
 class Entries extends Array<Entry> {}
 
 function entriesOf(object: object, keys: (string | symbol)[], depth: number, outline: typeof outlineOf): Entries {
-  // Tracing agents keep their spans under symbols.
+  // Objects under symbol keys are not read, because tracing agents keep their spans there, which differ by request.
   const depthOf = (key: string | symbol) => (typeof key === "symbol" ? PLAIN_DEPTH + 1 : depth + 1);
   const entries = Entries.from(keys, (key): Entry => [String(key), outline(dataOf(object, key), depthOf(key))]);
   return entries.sort(([a], [b]) => Number(a > b) - Number(a < b));
@@ -90,7 +104,10 @@ function outlineOf(value: unknown, depth: number): unknown {
   }
 }
 
-/** The id of a session that the client has named. Each process draws its own for a visitor without a session. */
+/**
+ * The express-session id, if the client's cookie contains it. Any other id is newly generated, so it differs by
+ * process.
+ */
 function knownSessionId(request: EngineRequest): string | false | undefined {
   const id = dataOf(request, "sessionID");
   return typeof id === "string" && request.headers.cookie?.includes(id) && id;
@@ -100,7 +117,7 @@ function dataOf(object: object | undefined, key: PropertyKey): unknown {
   return object && Object.getOwnPropertyDescriptor(object, key)?.value;
 }
 
-/** Turns values into JSON that has nothing which differs between two processes for the same user. */
+/** Reduces a value to JSON without the parts that differ between two processes for the same user, such as dates. */
 class Outline {
   #values = 0;
 
@@ -108,14 +125,15 @@ class Outline {
     if (++this.#values > VALUES_MAX) throw new Incomparable();
     if (typeof value === "function") return "function";
     if (typeof value !== "object" || value === null) return `${typeof value} ${String(value)}`;
-    // A guard that leaves a promise has not finished.
+    // A promise on the request means that a middleware has not finished, and reading a proxy would run application
+    // code.
     if (depth === 1 && (types.isPromise(value) || types.isProxy(value))) throw new Incomparable();
     if (types.isProxy(value) || types.isDate(value)) return "object";
     const prototype: unknown = Object.getPrototypeOf(value);
     const isPlain = prototype === null || prototype === Object.prototype || Array.isArray(value);
     if (depth > (isPlain ? PLAIN_DEPTH : CLASS_DEPTH)) return "object";
     if (types.isMap(value) || types.isSet(value)) return [...value].map((item) => this.of(item, depth + 1));
-    // The cookie of a session has the time at which it expires.
+    // Skip a session's `cookie` object, because its expiry time differs between two requests.
     const keys = Object.keys(value).filter((key) => key !== "cookie" || typeof dataOf(value, key) !== "object");
     return entriesOf(value, keys, depth, (item, level) => this.of(item, level));
   }

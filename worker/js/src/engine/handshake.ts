@@ -56,7 +56,10 @@ export function hasGuards(rules: HandshakeRules): boolean {
   return listeners > 0 || Boolean(allowRequest) || rules.middlewares.some(isOwn);
 }
 
-/** The rules for a connection. The refusal of a repeated handshake is no `connection_error`: its client connects. */
+/**
+ * The handshake rules for a connection. If another node has already accepted the client (`isRepeated`), a refusal emits
+ * no `connection_error`, because the client stays connected there.
+ */
 export function rulesFor(rules: HandshakeRules, { isRepeated }: { isRepeated: boolean }): HandshakeRules {
   if (!isRepeated) return rules;
   return {

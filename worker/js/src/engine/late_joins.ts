@@ -9,19 +9,24 @@ import { type Ages, HANDLER_MS, Work } from "./work.js";
 
 /** An open ack is the only sign of a handler that uses callbacks, but the application may never send it. */
 const BEFORE_REPLAY: Ages = { handler: HANDLER_MS, delivery: HANDLER_MS, ack: BEGUN_MS };
-/** The time between two looks at what the joining handlers have begun. */
+/** How often to check whether the promises and timers of the handlers that joined a room have finished. */
 const POLL_MS = 25;
-/** The events whose handlers decide about a socket that has just been admitted. */
+/** The events whose listeners may still disconnect a socket that has just been admitted. */
 const ADMISSIONS = new Set(["connect", "connection"]);
 
 interface Wait {
-  /** Whether the connection has had a join since the wait for its handlers began. */
+  /** Whether a socket of the connection has joined a room since the worker last began to wait for its handlers. */
   hasNewJoin: boolean;
-  /** The handlers that have made the joins, each with the time at which what it has begun stops counting. */
+  /**
+   * The handlers that have joined a room, each with the time after which its pending promises and timers are ignored.
+   */
   readonly joiners: Map<Handler, number>;
 }
 
-/** The connections that await SETTLED. */
+/**
+ * The connections whose node delays the replay of a room's stored events until this worker sends SETTLED, which reports
+ * that the joining handlers have finished.
+ */
 const unsettled = new Map<Work, Wait>();
 
 /** Must precede the frame that makes the socket a member. An undefined room stands for the namespace. */
@@ -41,7 +46,10 @@ export function announceJoin(connection: Connection, namespace: string, room: st
   if (handler) addJoiner(wait, handler);
 }
 
-/** From now on, each listener runs as a `Handler`. Only an application with replays pays for that. */
+/**
+ * Makes every later listener call run as a `Handler`, which tracks its promises and timers. This costs time, so it is
+ * enabled only if the nodes replay stored events to joining sockets.
+ */
 export function observeHandlers(): void {
   Work.around = callAsHandler;
 }
@@ -58,7 +66,7 @@ function addJoiner({ joiners }: Wait, handler: Handler): void {
   joiners.set(handler, performance.now() + BEGUN_MS);
 }
 
-/** Drops the joining handlers that have nothing open, and returns whether any remains. */
+/** Drops the handlers whose promises and timers have finished or taken too long, and returns whether any remains. */
 function hasOpenWork({ joiners }: Wait): boolean {
   for (const [handler, until] of joiners) {
     if (performance.now() < until && handler.hasOpenWork()) continue;

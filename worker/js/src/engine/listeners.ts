@@ -9,7 +9,10 @@ import { headerLimit, readHttp, requestsCertificates } from "../hosts/node.js";
 import { LISTENER_SOURCE } from "../hosts/socket_io.js";
 import type { Handshake } from "../wire/inbound.js";
 
-/** Set on an `emit` of this package that wraps only that of the server's class, and on a listener that checks nothing. */
+/**
+ * Marks this package's functions that cannot refuse a handshake: connection listeners, and wrappers of a server's
+ * `emit` that wrap only the method of the server's class.
+ */
 export const TRANSPARENT = Symbol.for("starling-worker.transparent");
 
 const verdicts = new WeakMap<object, boolean>();
@@ -30,7 +33,10 @@ export function isPlain(server: Server): boolean {
   return server.listenerCount(connectionEvent(server)) === 1 && isUnguarded(server);
 }
 
-/** Like `isPlain`, but allows listeners of this package, which only complete a connection. */
+/**
+ * Whether the HTTP server has only the listeners of Node.js, one Socket.IO server and this package, so that no code of
+ * the application sees a handshake before Engine.IO.
+ */
 export function isUnguarded(server: Server): boolean {
   const { emit } = TRANSPARENT in server.emit ? (Object.getPrototypeOf(server) as Server) : server;
   const hasOnlyStock = (event: string) => server.listenerCount(event) === 1 && isStock(server.listeners(event)[0]!);

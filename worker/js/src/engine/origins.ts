@@ -1,5 +1,5 @@
-// CORS under `starling start` for the cases in which the node cannot leave it to the application: the operator has set
-// `allowed_origins`, or the node forwards no pages.
+// Handles CORS under `starling start` when the node cannot leave that to the application: the operator has set
+// `allowed_origins`, or the node forwards no ordinary HTTP requests to it.
 
 import type { ServerOptions } from "socket.io";
 import type { Handshake } from "../wire/inbound.js";

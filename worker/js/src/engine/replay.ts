@@ -58,7 +58,7 @@ export class Replayer {
     return handshake.other_path && !handshake.url.startsWith(this.#path) ? FOR_ANOTHER_SERVER : undefined;
   }
 
-  /** Whether a handshake meets code of the application in the HTTP server. */
+  /** Whether the HTTP server would pass a handshake through code of the application before Engine.IO gets it. */
   hasGuards(): boolean {
     const server = this.#parts.server();
     return server ? !isUnguarded(server) : false;

@@ -1,4 +1,7 @@
-// The members of common middleware that this package knows. It works without any of them.
+// The request properties of common middleware that this package knows. It depends on none of that middleware.
 
-/** What Express, express-session and morgan put on a request, and what differs between processes for one user. */
+/**
+ * The properties that Express, express-session and morgan put on a request. They differ between processes for the same
+ * user, so handshakes are compared without them.
+ */
 export const OF_PROCESS = ["res", "sessionID", "sessionStore", "_startAt", "_startTime"];

@@ -55,7 +55,10 @@ export function closeListener(server: Server): void {
   ofServer(server)._handle = null;
 }
 
-/** Internal bindings of Node.js. They are optional: without them, the node reopens a server's port. */
+/**
+ * Internal bindings of Node.js, for passing a listening socket to the supervisor. They are optional: without them, the
+ * Starling node opens the server's port anew.
+ */
 interface Bindings {
   binding(name: "pipe_wrap"): { Pipe: new (type: number) => IpcPipe; constants: { IPC: number } };
   binding(name: "stream_wrap"): { WriteWrap: new () => object };
@@ -73,7 +76,7 @@ interface IpcPipe {
  */
 export function descriptorChannel(): { socket: Socket; send(text: string, server: Server): boolean } {
   const [bindings, wasSilent] = [process as unknown as Bindings, process.noDeprecation];
-  // With --pending-deprecation, the application would get a warning for this call.
+  // Silence deprecations, because with --pending-deprecation the application would get a warning for `process.binding`.
   Reflect.set(process, "noDeprecation", true);
   try {
     const [{ Pipe, constants }, { WriteWrap }] = [bindings.binding("pipe_wrap"), bindings.binding("stream_wrap")];
@@ -143,7 +146,10 @@ export function removeRawHeader(request: IncomingMessage, index: number): void {
 
 // Timers
 
-/** Private fields of a timer. If Node.js removes them, a replay no longer waits for a handler's timers. */
+/**
+ * Private fields of a timer. If Node.js removes them, the replay of a room's stored events no longer waits for the
+ * timers of the handler that joined the room.
+ */
 interface TimerInternals {
   _destroyed?: boolean;
   _idleTimeout?: number;
@@ -208,7 +214,7 @@ export function observeModules(pattern: RegExp, observer: (filename: string, exp
     load.call(this, filename);
     observer(filename, this.exports);
   };
-  // Node.js does not call `load` for a module whose source a loader supplies, but it sets `paths` for each one.
+  // Node.js skips `load` for a module whose source a loader supplies, so also intercept `paths`, which it always sets.
   Object.defineProperty(prototype, "paths", {
     configurable: true,
     set(this: Module, paths: unknown) {

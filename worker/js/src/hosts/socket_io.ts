@@ -126,7 +126,8 @@ export function overrideAdmission(namespace: Namespace, override: (stock: Admiss
 interface OperatorInternals {
   adapter: Adapter;
   /**
-   * Carries the sender's id. If socket.io removes this field, no broadcast that excludes a socket is stored for replay.
+   * The broadcast's flags, in which this package records the id of the emitting socket. If socket.io removes this
+   * field, no broadcast that excludes a socket is stored for replay.
    */
   flags?: object;
 }

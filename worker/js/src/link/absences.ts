@@ -5,7 +5,9 @@
 import type { Member, NodeSettings } from "../wire/inbound.js";
 import { TICK_MS, tickCount } from "./ticks.js";
 
-/** `pingInterval` plus `pingTimeout` of a stock server. */
+/**
+ * How long a machine may be silent until a node has sent its settings: Socket.IO's `pingInterval` plus `pingTimeout`.
+ */
 const DEFAULT_PATIENCE_MS = 45_000;
 
 /** The part of a link that is needed here. */
@@ -36,7 +38,10 @@ export class Absences {
     return Math.ceil(this.#patienceMs / TICK_MS);
   }
 
-  /** The absent workers, and those that count as gone only because they have been absent for too long. */
+  /**
+   * The workers that no responding node reaches. They are `absent` while they may still have clients, and `expired`
+   * once their nodes have been silent for longer than `patience`.
+   */
   get workers(): { absent: Set<string>; expired: Set<string> } {
     const [absent, expired, reached] = [new Set<string>(), new Set<string>(), new Set<string>()];
     for (const { link, workers, lastSign } of this.#listings.values()) {
@@ -50,7 +55,7 @@ export class Absences {
     return { absent, expired };
   }
 
-  /** Takes the timeout from a node's heartbeat settings. */
+  /** Sets how long a machine may be silent to a node's ping interval plus its ping timeout. */
   configure({ ping_interval_ms, ping_timeout_ms }: NodeSettings): void {
     this.#patienceMs = ping_interval_ms + ping_timeout_ms;
   }

@@ -12,7 +12,8 @@ export class BusyTime {
   #hasReported = false;
 
   /**
-   * Ends a period, and returns its fields for `TIMINGS`. After the first period, it returns nothing for an idle one.
+   * Ends a measuring period, and returns its busy and elapsed times for the TIMINGS frame. Returns nothing for an idle
+   * period, unless there has been no report yet.
    */
   take(): { busy_ms: number; elapsed_ms: number } | undefined {
     const [now, idle] = [performance.now(), performance.nodeTiming.idleTime];

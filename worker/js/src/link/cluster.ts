@@ -192,7 +192,10 @@ export class Cluster {
     this.stamp();
   }
 
-  /** Sends a stamp, so that each node applies later frames only after the removals that this worker has received. */
+  /**
+   * Sends an AFTER frame if needed, so that each node applies this worker's later frames only after the bulk joins,
+   * leaves and disconnects of other workers and emitters that this worker knows of.
+   */
   stamp(): void {
     const stamp = this.backlog.removals.takeUnsent();
     if (stamp) for (const link of this.#fanout.share(stamp, false, undefined)) link.send(stamp);
@@ -221,7 +224,10 @@ export class Cluster {
     return position;
   }
 
-  /** As `sendNumbered`, for an operation that no connected client of another worker can miss. */
+  /**
+   * Sends an operation such as PARK to all nodes, and keeps it for resending. Unlike with `sendNumbered`, its loss
+   * affects no connected client of another worker.
+   */
   sendPark(frame: Buffer): void {
     const numbered = frames.at(this.positions.nextShared({ visible: false }), frame);
     this.backlog.keep(numbered);
@@ -419,7 +425,8 @@ export class Cluster {
   }
 
   /**
-   * Applies the node list of a CLUSTER frame early. Its worker list must stay in order with those workers' messages.
+   * Applies the node list of a CLUSTER frame ahead of the queued frames. The frame's worker list is applied later,
+   * because it must stay in order with those workers' messages.
    */
   readonly #ahead = (link: Link, nodes: Member[]): void => {
     const view = this.#views.get(link);
@@ -451,13 +458,16 @@ export class Cluster {
     this.#discovery.discover();
   }
 
-  /** Sends a bulk leave of no rooms. It changes nothing, but the nodes announce it, so later events wait for it. */
+  /**
+   * Keeps other workers' events from overtaking a change of socket `id`. It sends a bulk leave of no rooms, which
+   * changes nothing, but which the nodes announce to the workers, whose later events then wait for it.
+   */
   readonly #shareRemoval = (namespace: string, id: string): void =>
     this.sendPark(frames.bulkLeave({ namespace, rooms: [id], except: [] }, LOCAL, []));
 
   /**
-   * As `#shareRemoval`, but only shortly after a stored event, which can delay a removal. At other times the process's
-   * own node applies the removal before any peer sees its effects.
+   * As `#shareRemoval`, but only shortly after this worker has emitted a stored event, which can delay the socket's
+   * change. At other times the node that started this process applies the change before any peer sees its effects.
    */
   readonly #shareIfHeld = (namespace: string, id: string): void => {
     if (tickCount() - this.#publishedAt < HELD_TICKS) this.#shareRemoval(namespace, id);

@@ -1,7 +1,8 @@
-// Chooses the transport of each new link: a carried one if the home node can open it, and otherwise a socket.
+// Chooses the transport of each new link to a node: tunnelled ("carried") through this instance's own node if that node
+// can open the tunnel, and otherwise a TCP socket.
 //
-// Invariant: a socket replaces a stalled carried link only if that has no clients, because a new link disconnects the
-// clients of the old one.
+// Invariant: a socket replaces a stalled carried link only if that link has no clients, because a new link disconnects
+// the clients of the old one.
 
 import { messageOf } from "../errors.js";
 import { sleep } from "../timers.js";
@@ -17,7 +18,7 @@ import type { Transport } from "./transport.js";
 
 /** The time between attempts at a carried link while a socket does not connect. */
 const CARRY_AGAIN_MS = 500;
-/** How long a transport waits for the link that it replaces to close. */
+/** How long a replacement transport is kept for the link that it replaces to close. It is destroyed if still unused. */
 const SPARE_MS = 3000;
 
 type Node = Member["node"];
@@ -39,7 +40,7 @@ export class Connector {
   readonly #home: () => Link | undefined;
   readonly #stopped: AbortSignal;
   readonly #stalled = new Set<Link>();
-  /** The carried transports that wait to replace a TCP link, by node. */
+  /** The transports, tunnelled through this instance's node, that wait to replace a TCP link, by destination node. */
   readonly #spares = new Map<Node, Connected>();
 
   constructor(options: ConnectorOptions, home: () => Link | undefined, stopped: AbortSignal) {
@@ -96,13 +97,13 @@ export class Connector {
     this.#stalled.delete(link);
   }
 
-  /** Resolves to undefined if the home node cannot carry a link to that node now. */
+  /** Opens a tunnel to `node` through this instance's own node. Resolves to undefined if that is not possible now. */
   async dialCarried(node: Node): Promise<Transport | undefined> {
     const outcome = await this.#carry(node);
     return isTransport(outcome) ? outcome : undefined;
   }
 
-  /** Ends a TCP link. The next `connect` to its node returns the carried transport. */
+  /** Ends a TCP link. The next `connect` to its node returns `carried`, a tunnel through this instance's own node. */
   replace(link: Link, carried: Connected): void {
     if (this.#stopped.aborted) return carried.transport.destroy();
     void this.#offer(carried);

@@ -17,7 +17,7 @@ const BODY_CHARS_MAX = 2000;
 /** A connection to a node, before HELLO. */
 export interface Dialled {
   socket: Socket;
-  /** The node's number. */
+  /** The number that identifies the reached node in its cluster. */
   node: number;
 }
 

@@ -23,7 +23,7 @@ export class Gate {
   readonly #links = new Map<Gated, Map<number, number>>();
   readonly #waits = new Map<number, { link: Gated; finish: () => void }>();
   #unfinished = 0;
-  /** The connection whose handler is going on after a wait. */
+  /** The connection whose handler is just resuming from an awaited join or leave. */
   #continued: { link: Gated; conn: number } | undefined;
   #budget = BUDGET.burst;
   #budgetAt = 0;
@@ -76,7 +76,9 @@ export class Gate {
     return wait !== undefined;
   }
 
-  /** True once, for a connection whose wait has just ended. */
+  /**
+   * Whether this connection's handler is just resuming from an awaited join or leave. Only the first call returns true.
+   */
   takeContinued(link: Gated, conn: number): boolean {
     const isContinued = this.#continued?.link === link && this.#continued.conn === conn;
     this.#continued = undefined;

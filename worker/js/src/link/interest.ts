@@ -10,7 +10,10 @@ export function bucketOf(room: string): number {
 }
 
 export class Interest {
-  /** For each bucket of rooms, how many of the node's threads have reported members. Undefined on a carried link. */
+  /**
+   * For each hash bucket of room names, how many of the node's threads have reported members. Undefined until the first
+   * report, and so always on a link that is tunnelled through another node.
+   */
   #threads: Uint8Array | undefined;
 
   update(added: number[], removed: number[]): void {

@@ -16,7 +16,10 @@ export class Interruptions {
     return [...this.#byNode.values()].map(({ link }) => link);
   }
 
-  /** Whether a carried or replaced link has just ended, so that its node may still respond over TCP. */
+  /**
+   * Whether the node's link has just ended, and was tunnelled through this instance's node or was being replaced by
+   * such a tunnel. The node may then still respond over TCP.
+   */
   isRecent(node: Node): boolean {
     const link = this.#byNode.get(node)?.link;
     return link !== undefined && (link.isCarried || link.wasReplaced) && tickCount() - link.lastSign < DIALLED_TICKS;

@@ -29,12 +29,13 @@ export const WINDOW = 1024 * 1024;
 const LENGTH_BYTES = 4;
 /** Stands for a connection of any other link on the same socket. */
 const OTHER_CONN = -1;
-/** The most turns in one event-loop iteration for frames that are left over from the previous iteration. */
+/** The most event-loop callbacks that one iteration uses for the frames left over from the previous iteration. */
 const TURNS_MAX = 256;
-/** The most immediate writes in one event-loop iteration, so that a loop of joins still shares its writes. */
+/** The most immediate socket writes in one event-loop iteration, so that a long loop of joins is still batched. */
 const EARLY_WRITES_MAX = 16;
 /**
- * While frames are queued, reading pauses after this many bytes. Client packets do not count: the credit limits them.
+ * While received frames are queued, reading pauses after this many bytes. Client packets do not count, because
+ * credit-based flow control limits them.
  */
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 
@@ -72,15 +73,20 @@ export class Link {
   /** Whether the node supports SEEN, and typed room names. A node of 0.7.0 supports neither. */
   takesSeen = false;
   hasTypes = false;
-  /** Whether the node supports RETAIN and AWAIT_REPLAY_SINCE. A node of 0.7.0 does not. */
+  /**
+   * Whether the node supports the frames for retained events: RETAIN and AWAIT_REPLAY_SINCE. A node of 0.7.0 does not.
+   */
   takesValues = false;
-  /** Whether the node delays an operation until it has applied the removals in its stamp. A node of 0.7.0 does not. */
+  /**
+   * Whether the node delays an operation until it has applied the bulk joins, leaves and disconnects that the preceding
+   * AFTER frame lists. A node of 0.7.0 does not.
+   */
   ordersRemovals = false;
   /** Whether the node has started this process. */
   isToOwnNode = false;
   /**
-   * Call this after a socket's join, leave or disconnect, so that no other sender's event overtakes that change.
-   * Undefined if the cluster has one node, or this node does not order removals.
+   * Call this after a socket's join, leave or disconnect, so that no event of another worker or emitter overtakes the
+   * change. Undefined if the cluster has one node, or if `ordersRemovals` is false.
    */
   shareRemoval: ((namespace: string, id: string) => void) | undefined;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
@@ -149,7 +155,9 @@ export class Link {
     return this.#carrier;
   }
 
-  /** Undefined until the node has sent WELCOME. */
+  /**
+   * The handler and event-loop times that this link reports for the node's metrics. Undefined until WELCOME arrives.
+   */
   get timings(): Timings | undefined {
     return this.#timings;
   }
@@ -179,7 +187,7 @@ export class Link {
     return !this.#wasEnded && (this.#wasDismissed || this.#wasReplaced || !this.responsive);
   }
 
-  /** Whether this worker has ended the link to replace it with a carried link. */
+  /** Whether this worker has ended the link to replace it with one that is tunnelled through this instance's node. */
   get wasReplaced(): boolean {
     return this.#wasReplaced;
   }
@@ -274,7 +282,7 @@ export class Link {
     await this.request(frames.sync(request), request);
   }
 
-  /** As `sync`, but it does not wait until this worker has handled the node's earlier frames. */
+  /** As `sync`, but the node's reply is handled at once, ahead of its earlier frames that are still queued. */
   async syncAhead(): Promise<void> {
     if (!this.responsive) return;
     const request = nextRequest();
@@ -291,7 +299,10 @@ export class Link {
     return this.#handler.gate.wait(this, conn, request);
   }
 
-  /** As `syncConnection` after an awaited join, because the next is probably awaited too. It then needs one write. */
+  /**
+   * Calls `syncConnection` if the connection's handler has just resumed from an awaited join or leave. It probably
+   * awaits the next one too, and that change and its sync then share one write.
+   */
   syncIfContinued(conn: number): Promise<void> | undefined {
     return this.#handler.gate.takeContinued(this, conn) ? this.syncConnection(conn) : undefined;
   }
@@ -320,7 +331,7 @@ export class Link {
     this.whenSilent(() => this.#transport.destroy());
   }
 
-  /** Ends the link at once, because a carried link is ready to replace it. */
+  /** Ends the link at once, because one that is tunnelled through this instance's node is ready to replace it. */
   endForReplacement(): void {
     this.#wasReplaced = true;
     this.fail("link_lost", "a link over QUIC replaces it");

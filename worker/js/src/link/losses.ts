@@ -27,7 +27,10 @@ export class Losses {
     this.#bytesMax = bytesMax;
   }
 
-  /** Records the targets of dropped operations. `run` has frames from `frames.at`, and may have stamps between them. */
+  /**
+   * Records the rooms that the operations dropped from the resend backlog have addressed. `run` holds those operations
+   * as encoded by `frames.at`, possibly with AFTER frames between them.
+   */
   add(run: Buffer): void {
     const splitter = new Splitter();
     splitter.push(run);

@@ -21,7 +21,7 @@ export function holdMs(nodes: number): number {
 
 export class Output {
   static readonly #waiting = new Set<Output>();
-  /** When the current iteration began, or when it last wrote. */
+  /** When the current event-loop iteration began, or when it last wrote to the sockets. */
   static #since: number | undefined;
   static #isCheckQueued = false;
 

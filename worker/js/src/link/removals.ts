@@ -1,5 +1,6 @@
-// Tracks the removals that the nodes have announced: the bulk joins, leaves and disconnects of other senders. The
-// worker lists them in a stamp before its next operation, and a node applies that operation only after them.
+// Tracks "removals": the bulk joins, leaves and disconnects of other workers and emitters, as announced by the nodes.
+// The worker lists them in a "stamp" (an AFTER frame) before its next operation, and a node applies that operation only
+// after them.
 //
 // Invariant: a stamp lists only removals that were announced before its operation was issued, so no two stamps wait for
 // each other.
@@ -8,15 +9,19 @@ import type { Removal } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { tickCount } from "./ticks.js";
 
-/** How long a removal is still listed for a new link. The nodes use the same time: 10 min. */
+/**
+ * For how long another worker's bulk join, leave or disconnect is still listed to a new link: 10 min, as on the nodes.
+ */
 const NAMED_TICKS = 2400;
 const SENDERS_MAX = 1024;
 
 export class Removals {
-  /** The last removal of each sender, oldest first. */
+  /** The last bulk join, leave or disconnect of each other worker or emitter, oldest first. */
   readonly #latest = new Map<string, Removal & { version: number; tick: number }>();
   #version = 0;
-  /** The last `#version` that a stamp has covered on the links, and in the backlog. */
+  /**
+   * The last `#version` that an AFTER frame has covered on the links (`#sent`), and in the resend backlog (`#kept`).
+   */
   #sent = 0;
   #kept = 0;
 
@@ -29,14 +34,17 @@ export class Removals {
     }
   }
 
-  /** The stamp that all links need before the next operation. */
+  /**
+   * Returns the AFTER frame to send before the next operation. It lists the bulk joins, leaves and disconnects of other
+   * workers and emitters that no frame on the links has listed yet. Undefined if there are none.
+   */
   takeUnsent(): Buffer | undefined {
     const stamp = this.#since(this.#sent);
     this.#sent = this.#version;
     return stamp;
   }
 
-  /** The stamp that the backlog needs before the next operation. */
+  /** As `takeUnsent`, but returns the AFTER frame to keep in the resend backlog before the next operation. */
   takeUnkept(): Buffer | undefined {
     const stamp = this.#since(this.#kept);
     this.#kept = this.#version;
@@ -44,7 +52,8 @@ export class Removals {
   }
 
   /**
-   * Records a new link. Returns a stamp of all recent removals, which replaces the stamps that the backlog has dropped.
+   * Records a new link. Returns an AFTER frame that lists the recent bulk joins, leaves and disconnects of other
+   * workers and emitters. It replaces the AFTER frames that the resend backlog has dropped.
    */
   linked(): Buffer | undefined {
     for (const [sender, { tick }] of this.#latest) if (tickCount() - tick > NAMED_TICKS) this.#latest.delete(sender);

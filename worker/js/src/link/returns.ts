@@ -1,4 +1,5 @@
-// Replaces a link that has fallen back to TCP with a carried link again, because only carried links keep causal order.
+// Replaces a link that has fallen back to TCP with a "carried" link again: one that is tunnelled through this
+// instance's own node. Only carried links keep causal order.
 //
 // Invariant: the TCP link ends only when the carried link is open and nothing can be lost: the TCP link has never had a
 // client, no request on it awaits a response, and the backlog has every operation that its node has not confirmed.
@@ -10,10 +11,13 @@ import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
 
 /**
- * The delay before the first dial: 1 s. It doubles, up to about 4 min, each time a carried link soon falls back again.
+ * The delay before the first attempt to replace a TCP link with a tunnel through this instance's node: 1 s. It doubles,
+ * up to about 4 min, each time such a tunnel soon falls back to TCP again.
  */
 const WAIT_TICKS = { first: 4, max: 1024 };
-/** A carried link that has not fallen back for this long counts as stable, which resets the delay: 1 min. */
+/**
+ * A tunnelled link that has not fallen back to TCP for this long (1 min) counts as stable, which resets `WAIT_TICKS`.
+ */
 const LASTING_TICKS = 240;
 /** Each dial that fails adds a second to the time before the next, up to 10 s. */
 const RETRY_TICKS = { step: 4, max: 40 };
@@ -31,7 +35,7 @@ export class Returns {
   readonly #connector: Connector;
   readonly #backlog: Backlog;
   readonly #attempts = new WeakMap<Link, Attempt>();
-  /** For each node, when its link last became a carried one again, and the delay before that attempt. */
+  /** For each node, when a tunnelled link last replaced its TCP link, and the delay before that attempt. */
   readonly #recent = new Map<Node, { tick: number; wait: number }>();
 
   constructor(connector: Connector, backlog: Backlog) {
@@ -39,7 +43,10 @@ export class Returns {
     this.#backlog = backlog;
   }
 
-  /** Dials a carried link if an attempt is due. Called once per tick for each TCP link except the home link. */
+  /**
+   * Tries to replace a TCP link with a tunnel through this instance's node, if an attempt is due. Called once per tick
+   * for each TCP link except the one to this instance's node.
+   */
   tick(link: Link, node: Node): void {
     const attempt = this.#attempts.get(link) ?? this.#begin(link, node);
     if (tickCount() >= attempt.due && this.#isReplaceable(link, node)) void this.#dial(link, node, attempt);

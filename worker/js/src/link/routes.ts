@@ -1,7 +1,7 @@
 // Chooses the links for the messages to each other worker, and resends a message whose links have all failed.
 //
-// A message travels once through the receiver's own node, which fails together with the receiver, and otherwise through
-// two nodes.
+// A message travels only through the node that started the receiver if that is possible, because the two fail together.
+// Otherwise a copy travels through each of two nodes.
 //
 // Invariant: a message is resent with its serial number, by which the receiver drops copies.
 

@@ -1,8 +1,9 @@
-// What a link reports to its node for the metrics: the names that have listeners, how long the listeners for that
+// What a link reports to its node for the metrics: the event names that have listeners, how long the listeners for that
 // node's clients have run, how long the event loop has been busy or blocked, and which events have failed or had no
 // listener.
 //
-// Invariant: only the application adds timed names, by adding listeners. All other events count under the empty name.
+// Invariant: an event name gets its own timings only if the application listens for it, so clients cannot add names.
+// All other events count under the empty name.
 
 import { performance } from "../timers.js";
 import { frames } from "../wire/outbound.js";

@@ -13,7 +13,7 @@ import { NEEDS_WORKER } from "./settings.js";
 const LINK_PAUSES = 40;
 const PAUSE_MS = 250;
 
-/** Makes `io` a worker. If this rejects, `io` is a stock server again, unless the process has another worker. */
+/** Makes `io` a worker. If this rejects, `io` runs without Starling again, unless the process has another worker. */
 export async function startWorker(run: Run, io: Server): Promise<void> {
   const warn = warningPrinter();
   let [isStarting, problem] = [true, "the node has not replied"];

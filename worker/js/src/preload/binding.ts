@@ -147,7 +147,10 @@ export class Binding {
     return this.#bind(this.#args);
   }
 
-  /** Listens on a private port. The server still reports the address that was requested. */
+  /**
+   * Makes the server listen on a private port chosen by the OS. It still reports the address that was passed to
+   * `listen`.
+   */
   divert(host: string): Promise<Failure> {
     this.#isDiverted = true;
     this.reportRequested(host);

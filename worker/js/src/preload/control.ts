@@ -25,7 +25,7 @@ export interface Description {
 export interface ControlHandler {
   /** Whether the application was written for one process, and uses nothing of Starling. */
   readonly isPlain: boolean;
-  /** Whether `isolate` limits its broadcasts to its own clients. */
+  /** Whether `isolate` takes effect, by limiting this worker's broadcasts to its own clients. */
   readonly isolates: boolean;
   readonly load: [clients: number, keys: number];
   isolate(isOn: boolean): void;
@@ -111,7 +111,10 @@ export class Control {
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
 
-  /** Starts or ends lingering. A lingering worker reports its numbers of clients and keys now, and on each change. */
+  /**
+   * Starts or ends lingering, in which an outgoing worker finishes serving its clients. Meanwhile it reports its
+   * numbers of clients and of `workers.route_by` keys to the supervisor, at once and on each change.
+   */
   #linger(isOn: boolean): void {
     let reported: string | undefined;
     const report = () => {

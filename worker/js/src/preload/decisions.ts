@@ -4,7 +4,9 @@ import { exitWith } from "../errors.js";
 
 export type Decide = (decision: () => Promise<unknown>) => Promise<unknown>;
 
-/** Returns a function that runs decisions one after another. `failed` receives the error of each one that fails. */
+/**
+ * Returns a function that runs asynchronous tasks one after another. `failed` receives the error of each that fails.
+ */
 export function decisionQueue(failed: (error: unknown) => unknown): Decide {
   let last: Promise<unknown> = Promise.resolve();
   const attempt = async (decision: () => Promise<unknown>) => decision();

@@ -6,13 +6,16 @@
 import { readFileSync, statSync } from "node:fs";
 import { basename } from "node:path";
 
-/** The programs that load a file, and then start the application with `spawn`. */
+/** Matches the programs that load an environment file, and then start the application with `spawn`. */
 const LOADERS = /^(dotenvx?|env-cmd|nf)\b/;
 const FLAG = /^--env-file(?:-if-exists)?(?:=(.*))?$/s;
 /** A PYTHONPATH that has only the supervisor's folder. */
 const OWN_PATH = /^[^:]*\/lib\/starling\/python$/;
 
-/** Ends the process if Node.js has ignored NODE_OPTIONS in an `--env-file`, because it is too late to apply them. */
+/**
+ * Handles the variables of an `--env-file` that Node.js has ignored because the supervisor had set them. PYTHONPATH is
+ * appended. NODE_OPTIONS ends the process with an error, because it is too late to apply them.
+ */
 export function honourEnvFiles(env: NodeJS.ProcessEnv): void {
   const hasOnlyPreload = env.NODE_OPTIONS !== undefined && env.NODE_OPTIONS.trim() === env.STARLING_RUN_PRELOAD?.trim();
   const [options, path] = [find("NODE_OPTIONS"), find("PYTHONPATH")];
@@ -24,7 +27,8 @@ export function honourEnvFiles(env: NodeJS.ProcessEnv): void {
     process.exit(1);
   }
   if (path && OWN_PATH.test(env.PYTHONPATH ?? "")) env.PYTHONPATH += `:${path.value}`;
-  // `keepPreload` adds the preload again for the loader's child.
+  // Unset the variable so that a loader such as dotenv applies its file's value. `keepPreload` adds the preload again
+  // for the loader's child.
   if (hasOnlyPreload && LOADERS.test(basename(process.argv[1] ?? ""))) delete env.NODE_OPTIONS;
 }
 
@@ -46,7 +50,7 @@ function find(name: string): { file: string; value: string } | undefined {
 
 function read(file: string): string {
   try {
-    // A secret manager may supply a pipe instead of a file, and Node.js has already read it to its end.
+    // Read only regular files. A secret manager may supply a pipe instead, which Node.js has already read to its end.
     return statSync(file).isFile() ? readFileSync(file, "utf8") : "";
   } catch {
     // The file is optional, or the process has no permission to read it.

@@ -80,7 +80,10 @@ function watchServers(run: Run, prototype: object, filename: string): void {
   if (isAlias) methods.listen = methods.attach;
 }
 
-/** Used if the node forwards no pages to its workers, as with `server.upstream`. Every server then keeps its port. */
+/**
+ * Watches for Socket.IO servers if the node forwards no ordinary HTTP requests to its workers, as with
+ * `server.upstream`. Every HTTP server then keeps its own port.
+ */
 function watchWithoutSite(run: Run, prototype: object, version: () => string): void {
   const placed = (io: Server) => {
     if (!run.takeover && isTooOld(version()))
@@ -151,7 +154,7 @@ async function takeOver(run: Run, io: Server): Promise<void> {
   await startWorker(run, io);
 }
 
-/** Whether `io` has another HTTP server or path than the worker's server, and so can stay a stock server beside it. */
+/** Whether `io` has another HTTP server or path than the worker's server, and so can run beside it without Starling. */
 function isSideServer({ takeover, site }: Run, io: Server): boolean {
   if (!takeover || !site) return false;
   return io.httpServer !== site.server || pathOf(io) !== pathOf(takeover.io);

@@ -19,7 +19,7 @@ export function listenerOf(io: Server): Listener {
   return [...namespacesOf(io).values(), ...parentNamespacesOf(io)].some(hasListener) ? "*" : "none";
 }
 
-/** Resolves when the server has the listener that the previous process had, or after five seconds. */
+/** Resolves when the server has a `connection` listener like the application's previous process had, or after 5 s. */
 export async function untilListener(io: Server): Promise<void> {
   const expected = process.env.STARLING_RUN_LISTENER;
   if (expected) await until(() => ["/", expected].includes(listenerOf(io)), WAIT_MS);

@@ -17,12 +17,12 @@ export class ListenerTransfer {
   #end: (() => Promise<unknown>) | undefined;
 
   constructor(env: NodeJS.ProcessEnv) {
-    // The socket of a cluster's child belongs to its primary.
+    // A `node:cluster` child transfers nothing, because its listening socket belongs to the primary.
     this.#name = cluster.isWorker ? undefined : env.STARLING_RUN_TRANSFER;
     this.#token = env.STARLING_RUN!.split(":")[1]!;
   }
 
-  /** Resolves when the supervisor has the socket, or cannot get it. */
+  /** Sends the server's listening socket to the supervisor. Resolves when the supervisor has it, or cannot get it. */
   async begin(server: Server): Promise<void> {
     await this.end();
     if (!this.#name) return;
@@ -41,7 +41,8 @@ export class ListenerTransfer {
   }
 
   /**
-   * Ends the transfer. Resolves when the supervisor has closed its copy of the socket; a node that uses it keeps it.
+   * Ends the transfer. Resolves when the supervisor has closed its copy of the listening socket. If the node has
+   * adopted the socket, the node's copy stays open.
    */
   async end(): Promise<void> {
     const end = this.#end;

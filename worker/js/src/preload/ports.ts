@@ -1,11 +1,11 @@
 // Intercepts `listen`, and passes a server's address between this process and the node.
 //
-// An HTTP server opens its port only after the code that follows `listen`, which often attaches Socket.IO.
-// A server whose port is taken listens on a private one provisionally, because the node may hold that port for it.
+// An HTTP server opens its port only after the code that follows `listen`, which often attaches Socket.IO. A server
+// whose port is taken listens on a private one provisionally, because the node may hold that port for it.
 //
 // Invariants:
-// - The node listens for this process at one address at most, and never for a probe of a port.
-// - The application's errors come from a real attempt to listen, so they are those of a stock server.
+// - The node listens for this process at one address at most, and never for a server that only tests if a port is free.
+// - The application's errors come from a real attempt to listen, so they are the same as without Starling.
 
 import cluster from "node:cluster";
 import { Server as HttpServer } from "node:http";
@@ -16,25 +16,37 @@ import { followCertificate, resumeTls } from "./https.js";
 import { ListenerTransfer } from "./listener_transfer.js";
 import type { PortState, Requests } from "./requests.js";
 
-/** How long other processes of the application may keep the port before they pass it to the node too. */
+/**
+ * How long to wait for the application's other processes to give up a shared port, so that the node can listen on it.
+ */
 const SIBLINGS_MS = 30_000;
 const RETRY_MS = 50;
-/** An application may give up the right to listen on a lower port directly after its call. */
+/**
+ * The first unprivileged port. Binding a lower one is not deferred by default, because an application may drop its
+ * privileges directly after `listen`.
+ */
 const UNPRIVILEGED = 1024;
 
 export interface PortRules {
-  /** Whether the node will most likely listen for the server, which then should not open its port at all. */
+  /**
+   * Whether the node will most likely take over the server's port. The server then should not open that port at all.
+   */
   isExpected(server: Server): boolean;
   /** The server listens. The application gets that event when the promise has resolved. */
   listening(binding: Binding): Promise<void>;
-  /** Takes an error of the preload itself. Resolves when the node has given up the addresses of this process. */
+  /**
+   * Called with an unexpected error of Starling's own code. Resolves when the node has given up this process's
+   * addresses.
+   */
   failed(error: unknown): Promise<unknown>;
 }
 
 export class Ports {
   /** The interface of private ports. */
   readonly host: string;
-  /** The port that the node held when this process started. */
+  /**
+   * The port that the node was already listening on for the application when this process started, as after a restart.
+   */
   readonly #inherited: number;
   readonly #hasOtherSlots: boolean;
   readonly #requests: Requests;
@@ -68,7 +80,10 @@ export class Ports {
     return this.#known.get(server)?.isOpen ?? false;
   }
 
-  /** Whether the application has served on the server's port before. */
+  /**
+   * Whether the server requests the port that the node was already holding for the application when this process
+   * started.
+   */
   isInherited({ requested }: Binding): boolean {
     return requested.port === this.#inherited;
   }
@@ -77,14 +92,20 @@ export class Ports {
     return this.#published === port;
   }
 
-  /** Whether the node listens on the port of a server that has found it taken. */
+  /**
+   * Requests from the supervisor whether the node holds the port that a server has found in use. Retries while another
+   * process of the application may be about to pass that port to the node.
+   */
   async stateOf({ requested: { port } }: Binding): Promise<PortState> {
     const mayBeAtSibling = this.#hasOtherSlots && !this.#inherited;
     const isUndecided = (state: PortState) => state === "free" && mayBeAtSibling && !this.#published;
     return repeatWhile(isUndecided, () => this.#requests.stateOf(port));
   }
 
-  /** Makes the node listen in the server's place. Resolves to the reason if it cannot. */
+  /**
+   * Makes the node listen at the server's address, and moves the server to a private port. Resolves to the reason if
+   * the node cannot listen there.
+   */
   async publish(binding: Binding): Promise<string | undefined> {
     const hasSiblings = this.#hasOtherSlots || (cluster.isWorker && !binding.options.exclusive);
     await this.#passListener(binding);
@@ -103,7 +124,10 @@ export class Ports {
     await this.#requests.release(port);
   }
 
-  /** Moves a listening server to a private port. New connections to its old port wait until `publish`. */
+  /**
+   * Moves a listening server to a private port. New connections to its old port wait until `publish` passes that port
+   * to the node.
+   */
   async divert(binding: Binding): Promise<void> {
     await this.#passListener(binding);
     await this.#vacate(binding);
@@ -119,7 +143,7 @@ export class Ports {
     if (failure) throw failure;
   }
 
-  /** Gives a server the address that it has requested, or else the error. */
+  /** Moves a server from its private port back to the address passed to `listen`. Emits `error` on it if that fails. */
   async restore(binding: Binding): Promise<void> {
     await this.#transfer.end();
     if (!binding.isDiverted || !binding.server.listening) return;
@@ -141,7 +165,7 @@ export class Ports {
     const mayDivert = port > 0 && !this.bindings.some((other) => other.requested.port === port);
     const waits = (server instanceof HttpServer && port >= UNPRIVILEGED) || this.#isExpected(binding);
     const bound = mayDivert && waits ? this.#bindAfterCaller(binding) : binding.bindAsRequested();
-    // Without a host, a stock server has its address as soon as `listen` returns.
+    // Report the address early, because without a host Node.js makes `address()` valid as soon as `listen` returns.
     if (mayDivert && !host && !server.listening && !cluster.isWorker) binding.reportRequested(this.host);
     this.#open.add(binding);
     this.#finish(binding, bound, mayDivert)
@@ -150,7 +174,10 @@ export class Ports {
     return server;
   }
 
-  /** A child of a cluster whose attempt has failed could not share the port with its siblings later. */
+  /**
+   * Whether the server should go straight to a private port. A `node:cluster` child does so if the node holds its port,
+   * because after a failed attempt to bind it could not share the port with its siblings later.
+   */
   #isExpected(binding: Binding): boolean {
     return this.#rules.isExpected(binding.server) || (cluster.isWorker && this.isInherited(binding));
   }
@@ -179,7 +206,10 @@ export class Ports {
     if (binding.server.listening) binding.announce();
   }
 
-  /** An error with a code is one of Node.js, which a stock server would get too. */
+  /**
+   * After an error of Starling's own code, lets the server listen as it would without Starling. An error with a `code`
+   * is rethrown, because it comes from Node.js and would have occurred anyway.
+   */
   async #listenAsStock(binding: Binding, error: unknown): Promise<void> {
     if ((error as Failure)?.code) throw error;
     await this.#rules.failed(error);

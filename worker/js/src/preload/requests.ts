@@ -57,8 +57,8 @@ export class Requests {
   }
 
   /**
-   * Reports the `STARLING_` variables that the process has loaded itself. Exits if one is a setting that the node
-   * lacks.
+   * Reports the `STARLING_` variables that the process has loaded itself, as from a `.env` file. Exits if the
+   * supervisor refuses one, because it is a node setting that the node has not received.
    */
   async variables(): Promise<void> {
     const variables = loadedVariables(process.env);
@@ -66,14 +66,14 @@ export class Requests {
   }
 
   /**
-   * Reports why the process would give wrong results. Exits, unless the supervisor accepts it to keep a service
-   * running.
+   * Reports to the supervisor why this process would give wrong results. Exits, unless the supervisor tolerates the
+   * problem to keep a service running.
    */
   async object(objection: string): Promise<void> {
     exitIfRefused(await this.#send({ objection }));
   }
 
-  /** Reports a Socket.IO server that stays a stock server, for `starling status`. */
+  /** Reports an additional Socket.IO server that runs without Starling, so that `starling status` can show it. */
   async furtherServer(path: string): Promise<void> {
     await this.#send({ further_server: path });
   }
@@ -84,7 +84,8 @@ export class Requests {
   }
 
   /**
-   * Reports a server whose socket.io is bundled. Resolves to true if the application must then run as a stock server.
+   * Reports a server whose socket.io is bundled into the application. Resolves to true if the supervisor decides that
+   * the application must then run without Starling.
    */
   async bundled({ requested }: Binding): Promise<boolean> {
     const place = { pid: process.pid, ports: [requested.port], socket_io: "bundled", obstacle: BUNDLED };

@@ -23,7 +23,10 @@ export interface Run {
   readonly control: { port: number; token: string };
   /** `place` marks a server as that of Socket.IO. It resolves when that listens, if this process is the application. */
   readonly ports: { place(server: NetServer): Promise<void> };
-  /** Undefined if the node forwards no pages to its workers. */
+  /**
+   * Decides for which HTTP server the node listens. Undefined if the node forwards no ordinary HTTP requests to its
+   * workers, or if there is an `obstacle`.
+   */
   readonly site?: Site | undefined;
   /** Why no server of this process can be a worker. */
   readonly obstacle?: string | undefined;
@@ -38,8 +41,9 @@ export interface Run {
   /** Present if other processes have clients that this one's first operations concern. */
   early?: EarlyOperations;
   /**
-   * The one server that is a worker. `dismiss` ends its control connection. `reportsLink` is for the preload of 0.7.0,
-   * which otherwise would not delay the operations of a bundled copy of this package until that copy has linked.
+   * The one Socket.IO server of this process that is a worker. `dismiss` ends its connection to the supervisor.
+   * `reportsLink` is read by the preload of 0.7.0: only with it does that preload delay the operations of a bundled
+   * copy of this package until the copy has connected to its node.
    */
   takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink: true; dismiss?(): void };
 }

@@ -5,12 +5,13 @@ import type { AdapterSetting } from "../adapter/mode.js";
 const SETTINGS = process.env.STARLING_RUN_SETTINGS?.split(",") ?? [];
 
 /**
- * Whether a flag or a cluster requires the application to be a worker, so that the supervisor refuses a stock server.
+ * Whether a flag or a cluster requires the application to become a worker. The supervisor then refuses to run it as an
+ * ordinary Socket.IO server.
  */
 export const NEEDS_WORKER = SETTINGS.includes("needs_worker");
 /** Whether the supervisor refuses several processes without an adapter. */
 export const ONE_PROCESS = SETTINGS.includes("one_process");
-/** `--local-server` of `starling start`. */
+/** The paths of the additional Socket.IO servers whose rooms may stay local to each process (`--local-server`). */
 export const LOCAL_SERVERS = process.env.STARLING_RUN_LOCAL_SERVERS?.split(",").filter(Boolean) ?? [];
 /** `--adapter` of `starling start`. */
 export const ADAPTER = (process.env.STARLING_RUN_ADAPTER || "auto") as AdapterSetting;

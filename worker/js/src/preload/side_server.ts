@@ -1,4 +1,4 @@
-// Checks a second Socket.IO server in the application, which stays a stock server beside the worker's server.
+// Checks a second Socket.IO server in the application. It runs without Starling, beside the server that is a worker.
 
 import type { Server } from "socket.io";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
@@ -22,18 +22,21 @@ const LONG_WAIT_MS = 30_000;
 
 let checks: Promise<unknown> = Promise.resolve();
 
-/** Resolves when the checks of all such servers that are known so far have finished. */
+/** Resolves when all checks that `checkSideServer` has started so far have finished. */
 export const sideServerChecks = () => checks;
 
-/** Throws if a server on a port of its own would miss the broadcasts of the worker. */
+/**
+ * Throws if a second Socket.IO server has an adapter that would miss the worker's broadcasts, because `--adapter` makes
+ * the worker bypass it.
+ */
 export function requireBroadcasts(io: Server): void {
   const isBypassed = ADAPTER === "listen" || ADAPTER === "replace";
   if (isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
 }
 
 /**
- * Reports a second server to the supervisor, with an objection if its rooms would be split between processes. `main` is
- * the worker's server, if that is in this process.
+ * Reports a second Socket.IO server to the supervisor, and reports a problem if its rooms would be split between
+ * processes. `main` is the worker's server, if that is in this process.
  */
 export function checkSideServer(io: Server, main: Server | undefined, requests: Requests): void {
   const path = normalize(pathOf(io) ?? "socket.io");

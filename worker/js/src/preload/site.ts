@@ -1,8 +1,8 @@
-// Decides for which HTTP server of this process the node listens.
+// Decides which HTTP server of this process hands its address over to the node.
 //
 // That is the first listening server whose Socket.IO server can be a worker. After a restart, until there is one, the
-// node forwards pages to the server that requests the port which the node still holds. Every other server listens as it
-// would without Starling.
+// node forwards ordinary HTTP requests ("pages") to the server that requests the port which the node still holds. Every
+// other server listens as it would without Starling.
 //
 // Invariant: the preload makes a Socket.IO server a worker only after the node has its address.
 
@@ -35,16 +35,18 @@ import { Router, type SiteWorker } from "./router.js";
 import { checkSideServer, requireBroadcasts } from "./side_server.js";
 import { failureOf } from "./stock_process.js";
 
-/** A server that listens for longer is no probe of its port. */
+/**
+ * A server that listens for longer than this is in real use, and was not opened only to test whether its port is free.
+ */
 const PROBE_MS = 500;
-/** How long the clients of a server wait for its worker to be created. */
+/** The longest that Socket.IO clients of an already listening server are delayed while it becomes a worker. */
 const TAKEOVER_MS = 10_000;
 
-/** The server of Socket.IO. */
+/** The HTTP server that has Socket.IO attached, and whose address the node has taken over. */
 interface Main {
   readonly server: NetServer;
   readonly requested: Address;
-  /** Its private port, while it listens. */
+  /** The private port on which the server now listens. Undefined while it is closed. */
   port(): number | undefined;
 }
 
@@ -57,21 +59,26 @@ export class Site {
   readonly #claim: Claim;
   readonly #requests: Requests;
   readonly #worker: () => ServerWorker | undefined;
-  /** The port of a configured `server.listen`, which the node never gives up. */
+  /**
+   * The port in the node's `server.listen` setting, if there is one. The node never gives it back to the application.
+   */
   readonly #nodePort: number;
   readonly #attachments = new Attachments();
   readonly #placements = new WeakMap<NetServer, { promise: Promise<void>; resolve(): void }>();
-  /** The servers of Socket.IO that have been decided on since they last began to listen. */
+  /** The HTTP servers with Socket.IO that `#consider` has handled since they last began to listen. */
   readonly #decided = new WeakSet<NetServer>();
-  /** The servers of Socket.IO that have kept their own listeners. */
+  /** The HTTP servers with Socket.IO whose addresses the node has not taken over. */
   readonly #passedOver = new WeakSet<NetServer>();
   #main: Main | undefined;
   #pages: Binding | undefined;
-  /** Why a Socket.IO server that has no HTTP server is a stock server. */
+  /** Why a Socket.IO server that is not attached to an HTTP server cannot become a worker. */
   #unattached: string | undefined;
-  /** Why this process serves as a stock server after an unexpected error. */
+  /** The description of the unexpected error after which this process runs without Starling. */
   #failure: string | undefined;
-  /** False in a tool that the application has started, and if the application may still call `useStarling`. */
+  /**
+   * Whether to report a server with a bundled socket.io to the supervisor. False in a tool that the application has
+   * started, and if the application may still call `useStarling`.
+   */
   readonly #reportsBundles: () => boolean;
   readonly #decide = decisionQueue((error) => {
     if (error instanceof StarlingError) throw error;
@@ -116,17 +123,17 @@ export class Site {
     return this.#main?.server;
   }
 
-  /** The private port for pages. */
+  /** The private port to which the node forwards ordinary HTTP requests. */
   get port(): number | undefined {
     return this.#main?.port();
   }
 
-  /** Whether the application has closed that server, which may listen again. */
+  /** Whether the application has closed the HTTP server whose address the node has taken over. It may listen again. */
   get isClosed(): boolean {
     return this.#main !== undefined && this.#main.port() === undefined;
   }
 
-  /** Whether the node listens for a server of Socket.IO, or that server has called `listen` and awaits the decision. */
+  /** Whether the node has taken over this HTTP server's address, or may still do so now that it has called `listen`. */
   expects(server: NetServer): boolean {
     if (this.#failure) return false;
     if (this.#main) return this.#main.server === server;
@@ -142,7 +149,10 @@ export class Site {
     return this.router.relay(args);
   }
 
-  /** Marks a server as one of Socket.IO. Resolves when the node listens in its place, and so never for a stock server. */
+  /**
+   * Records that Socket.IO is attached to an HTTP server. Resolves when the node has taken over the server's address,
+   * and never if the server keeps it.
+   */
   place(server: NetServer, attachment: Attachment = { io: this.#worker()!.io }): Promise<void> {
     this.#attachments.add(server, attachment);
     const known = this.#placements.get(server);
@@ -156,14 +166,17 @@ export class Site {
     return placement.promise;
   }
 
-  /** Notes a Socket.IO server that gets its requests in another way than from an attached HTTP server. */
+  /** Records why a Socket.IO server that is not attached to an HTTP server cannot become a worker. */
   placeUnattached(reason: string, hasOwnListener = false): void {
     if (this.#unattached) return;
     this.#unattached = reason;
     if (hasOwnListener || this.#ports.bindings.length > 0) void this.#decide(() => this.#serveAsStock(reason));
   }
 
-  /** Makes the process a stock server after an unexpected error. One without a server may be a job, and goes on. */
+  /**
+   * Makes the process run without Starling after an unexpected error. A process without a listening server only records
+   * the error, because it may be a background job.
+   */
   fail(error: unknown): void {
     this.#noteFailure(error);
     if (this.#main || this.#ports.bindings.length > 0 || cluster.isWorker) void this.#decide(() => this.#fallBack());
@@ -189,7 +202,7 @@ export class Site {
 
   #isVacantFor(server: NetServer): boolean {
     if (this.#main) return this.#main.server === server || this.isClosed;
-    // A worker that exists before any server listens is the application's own.
+    // If a worker exists before any server listens, the application has created it, and only its HTTP server qualifies.
     return (this.#worker()?.io.httpServer ?? server) === server;
   }
 
@@ -203,18 +216,25 @@ export class Site {
     if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
     if (!server.listening) return;
     if (this.handoff.isSticky(server)) await this.#decide(() => this.#holdForChildren(binding));
-    // When it gets the event, the application may attach Socket.IO, or close a probe.
+    // Decide a little later, because on `listening` the application may attach Socket.IO, or close a server that only
+    // tested the port.
     void nextTurn().then(() => this.#decide(() => this.#considerOther(binding, distributes)));
   }
 
-  /** Passes the port of a sticky cluster to the node before any child serves, because a later handover loses visitors. */
+  /**
+   * In a `node:cluster` primary with sticky sessions: passes the port to the node before any child serves, because a
+   * later handover would lose connections.
+   */
   async #holdForChildren(binding: Binding): Promise<void> {
     if (binding.isDiverted || this.#main || obstacleInHandoff(binding.server)) return;
     if (!(await this.#request("guess"))) return;
     if (await this.#ports.publish(binding)) await this.#ports.restore(binding);
   }
 
-  /** Leaves a server whose port is taken on its private one only if the node holds that port for this process. */
+  /**
+   * Handles a server that found its port in use and listens on a private one. It stays there only if the node holds the
+   * requested port for this process.
+   */
   async #examineTaken(binding: Binding): Promise<void> {
     if ((await this.#ports.stateOf(binding)) === "free") return this.#ports.restore(binding);
     await this.#decide(async () => {
@@ -223,7 +243,7 @@ export class Site {
     });
   }
 
-  /** Decides about a server of Socket.IO. */
+  /** Decides, once per `listen`, whether the node takes over the address of an HTTP server with Socket.IO. */
   async #consider(server: NetServer): Promise<void> {
     if (this.#failure || !server.listening || this.#decided.has(server)) return;
     this.#decided.add(server);
@@ -231,7 +251,7 @@ export class Site {
     if (this.server !== server) this.#passedOver.add(server);
   }
 
-  /** Makes the node listen for a server of Socket.IO, or leaves that its own listener. */
+  /** Hands the address of an HTTP server with Socket.IO over to the node if possible. Otherwise the server keeps it. */
   async #assignListener(server: NetServer): Promise<void> {
     const binding = this.#bindingOf(server);
     if (!this.#isVacantFor(server)) return this.#standBy(server);
@@ -240,7 +260,7 @@ export class Site {
     if (obstacle || !binding) return this.#serveAsStock(obstacle ?? obstacleInListener(server), server);
     if (this.handoff.mayReceive(binding))
       return this.#serveAsStock("its server listens, but may also get connections from its parent process", server);
-    // No client has connected yet to a server that is starting, and none should until it is a worker's.
+    // Move a starting server to a private port now: it has no clients yet, and should get none before it is a worker.
     if (binding.isStarting && !binding.isDiverted) {
       void this.#considerLate(server, this.#attachments.first(server)!);
       await this.#ports.divert(binding);
@@ -251,7 +271,7 @@ export class Site {
     if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
   }
 
-  /** As `#consider`, for a server that already listens on its own port, and so may have connections. */
+  /** As `#consider`, for a server that already listens on its own port. Its Socket.IO clients are delayed meanwhile. */
   async #considerLate(server: NetServer, io: Server): Promise<void> {
     // The engine of a socket.io before version 3 has no `opts`.
     const release = holdClients(server, prefixOf(io.engine.opts ?? {}));
@@ -260,7 +280,10 @@ export class Site {
     release();
   }
 
-  /** Decides about a server without Socket.IO. */
+  /**
+   * Handles a listening server without a known Socket.IO server. If it is on a private port, the node either forwards
+   * ordinary HTTP requests to it, or it gets its requested port back.
+   */
   async #considerOther(binding: Binding, distributes: boolean): Promise<void> {
     const { server } = binding;
     if (!server.listening || this.#placements.has(server)) return;
@@ -272,13 +295,17 @@ export class Site {
     await this.#forwardPages(binding);
   }
 
-  /** Gives the port back to a server that turns out to be neither a probe, nor one for which the node listens. */
+  /**
+   * Moves a server from its private port back to the requested one, unless it soon closes (it only tested the port),
+   * gets Socket.IO attached, or is replaced by the node.
+   */
   async #awaitUse(binding: Binding): Promise<void> {
     const { server, requested } = binding;
     const waits = () => server.listening && binding.isDiverted && !this.#placements.has(server);
     while (waits() && !this.handoff.isReplaced) {
       await sleep(PROBE_MS, undefined, { ref: false });
-      // The children of a sticky cluster may still be starting. If they are stock servers, the node closes the port.
+      // Keep waiting while the node holds the port of a sticky `node:cluster` primary, whose children may still be
+      // starting. If they cannot become workers, the node closes the port.
       if (this.handoff.isSticky(server) && (await this.#requests.stateOf(requested.port)) !== "free") continue;
       await this.#decide(async () => waits() && this.#giveBack(binding));
     }
@@ -299,7 +326,10 @@ export class Site {
     });
   }
 
-  /** Returns whether the node listens for the server. If not, the server has its address or its error. */
+  /**
+   * Hands the server's address over to the node, and returns whether that worked. If not, the server listens there
+   * itself or emits `error`.
+   */
   async #publish(binding: Binding): Promise<boolean> {
     const failure = await this.#ports.publish(binding);
     if (!failure) return true;
@@ -314,7 +344,8 @@ export class Site {
     if (!this.#main) void reportInspector(this.#requests);
     [this.#main, this.#pages] = [main, undefined];
     this.router.add(server, requested);
-    // A launcher may start the next process while this one is still ending.
+    // Weaken this process's claim to be the application when the server closes, because a launcher may start the next
+    // process while this one is still ending.
     server.once("close", () => void this.#decide(async () => this.isClosed && this.#request("guess")));
     const confirm = async () => {
       const obstacle = this.#worker() ? undefined : await this.#attachments.obstacle(server);
@@ -323,11 +354,11 @@ export class Site {
       this.#passedOver.add(server);
       await this.#serveAsStock(obstacle, server);
     };
-    // The application's own listeners run first, and may change its servers.
+    // Confirm a little later, because the application's `listening` listeners run first and may change its servers.
     void nextTurn().then(() => this.#decide(confirm));
   }
 
-  /** In a child of a cluster: serves the connections that the primary would hand to `server`. */
+  /** In a `node:cluster` child whose `server` gets its connections from the primary: lets the node reach it instead. */
   async #awaitHandoff(server: NetServer): Promise<void> {
     await this.handoff.receives(server);
     if (this.#ports.isOpen(server)) return;
@@ -341,14 +372,16 @@ export class Site {
     });
   }
 
-  /** In the primary of a cluster: returns whether the node has taken the place of its server. */
+  /** In a `node:cluster` primary: hands the server's address over to the node, and returns whether that worked. */
   async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
     const obstacle = isGuarded ? OWN_DISTRIBUTOR : obstacleInHandoff(binding.server);
     const replace = async () => (await this.#request("serving")) && this.#publish(binding);
     return Boolean(await this.#decide(obstacle ? () => this.#serveAsStock(obstacle) : replace));
   }
 
-  /** Leaves the application a stock server, unless another of its servers is a worker's. */
+  /**
+   * Lets the application run without Starling, for `reason`. If another of its servers is a worker, only `server` does.
+   */
   async #serveAsStock(reason: string, server?: NetServer): Promise<void> {
     const worker = this.#worker();
     if (worker && worker.io.httpServer === server)
@@ -363,7 +396,10 @@ export class Site {
     }
   }
 
-  /** Leaves a server its listener, because the node listens for another. One of the worker relays its clients. */
+  /**
+   * Lets a server keep its own port, because the node listens for another. If the server belongs to the worker, it
+   * relays its clients to the node. Otherwise it is checked as a second Socket.IO server.
+   */
   async #standBy(server: NetServer): Promise<void> {
     const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];
     if (binding) await this.#giveBack(binding);
@@ -372,7 +408,10 @@ export class Site {
     checkSideServer(io, this.#main && this.#attachments.first(this.#main.server), this.#requests);
   }
 
-  /** A port that another process of this command has requested is really taken. */
+  /**
+   * Moves a server from its private port back to the requested one. The node first releases that port, unless another
+   * process of the application needs it: the server then gets the usual error for a port in use.
+   */
   async #giveBack(binding: Binding): Promise<void> {
     if (!binding.isDiverted) return;
     const { port } = binding.requested;

@@ -1,7 +1,7 @@
 // What a process does when `starling start` stops it. The supervisor chooses the steps, and sends the signal.
 //
-// A plain process (see `Run.isPlain`) finishes its running handlers, and gets the signal while its sockets are still
-// connected, as on a stock server. Any other process is drained first.
+// If the application uses nothing of Starling (see `Run.isPlain`), the process finishes its running handlers, and gets
+// the signal while its sockets are still connected, as it would without Starling. Any other process is drained first.
 
 import cluster from "node:cluster";
 import { subscribe } from "node:diagnostics_channel";

@@ -1,4 +1,5 @@
-// Makes a worker follow the supervisor of `starling start`, whether the preload or the application creates it.
+// Puts a worker under the control of the supervisor of `starling start`, whether the preload or the application creates
+// the worker.
 
 import cluster from "node:cluster";
 import type { Server as NetServer } from "node:net";
@@ -23,7 +24,7 @@ import { describeServer } from "./version.js";
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
 
-/** Creates a worker that follows the supervisor. Outside `starling start`, it only calls `build`. */
+/** Creates a worker that the supervisor controls. Outside `starling start`, it only calls `build`. */
 export function supervised(
   io: Server,
   given: StarlingOptions,
@@ -99,7 +100,8 @@ function checkSessions({ mode, name }: AdapterUse, { recover, resume }: Starling
 }
 
 /**
- * Reports an objection if `--adapter auto` would keep an adapter that cannot reach the application's other processes.
+ * Reports a problem to the supervisor if `--adapter auto` would keep an adapter that cannot reach the application's
+ * other processes.
  */
 async function checkReach({ mode, name }: AdapterUse, io: Server, requests: Requests): Promise<void> {
   if (!HAS_PEERS || ADAPTER !== "auto" || mode !== "keep" || !isConfined(io.sockets.adapter)) return;

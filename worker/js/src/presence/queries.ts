@@ -101,7 +101,9 @@ export class Queries {
     return limit === undefined ? { sockets: 0, users: 0, complete: false } : { users: [], complete: false };
   }
 
-  /** The calls of one event-loop iteration start together, so that they share their SYNC. */
+  /**
+   * Starts the waiting queries together at the end of this event-loop iteration, so that they share one SYNC per node.
+   */
   #schedule(): void {
     if (this.#isScheduled || this.#waiting.size === 0) return;
     this.#isScheduled = true;

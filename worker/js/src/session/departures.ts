@@ -1,10 +1,10 @@
-// The connections that this worker has released, until their node reports how each move has ended.
+// The connections that this worker has released for a move to another worker, until their node reports the outcome.
 //
 // Invariants:
 // - A session that ends between two workers gets one `disconnect` here with its real reason, because no other worker has
 //   a socket for it.
-// - A session whose connection ends before its node has read the release is parked, because that node has ignored the
-//   last `SAVE`.
+// - If a connection ends before its node has read the release, its sessions are stored for recovery, because that
+//   node has ignored the last `SAVE`.
 
 import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
@@ -40,7 +40,10 @@ export class Departures {
     return Boolean(this.#links.get(link)?.awaited.size);
   }
 
-  /** Records a released connection. `deferPark` returns a function that sends PARK with a socket's present state. */
+  /**
+   * Records a connection that was released for a move to another worker. `deferPark` returns a function that stores a
+   * socket's present state for recovery (PARK).
+   */
   add(connection: Connection, deferPark: (socket: Socket) => () => void): void {
     const { link, conn } = connection;
     const ofLink = this.#links.get(link) ?? { all: new Map<number, Departure>(), awaited: new Set<number>() };
@@ -50,7 +53,10 @@ export class Departures {
     ofLink.awaited.add(conn);
   }
 
-  /** Handles a `CLOSED` that the node sent before it read the release: parks the sessions. `MOVED` follows. */
+  /**
+   * Handles a connection that closed before its node read this worker's release of it, by storing its sessions for
+   * recovery. The node still sends `MOVED` afterwards.
+   */
   closed(link: Link, conn: number): void {
     for (const park of this.#links.get(link)?.all.get(conn)?.parks.splice(0) ?? []) park();
   }

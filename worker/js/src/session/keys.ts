@@ -1,9 +1,9 @@
-// The keys of `workers.route_by` that this worker holds.
+// The routing keys (`workers.route_by`) that this worker holds. All clients with the same key go to its holder.
 //
 // Invariant: a key is held from its first claim until every connection that has claimed it has ended and the
-// application has finished its work for them. Only then may a node admit the key's clients to another worker. A
-// lingering worker holds it a little longer, unless a node requests it, so that the key's only client can reconnect to
-// it.
+// application has finished its work for them. Only then may a node admit the key's clients to another worker. A worker
+// that is finishing its clients after a deploy holds the key a little longer, unless a node requests it, so that the
+// key's only client can reconnect to the same worker.
 
 import type { Connection } from "../engine/connection.js";
 import { AFTER_END, type Ages, HANDLER_MS } from "../engine/work.js";
@@ -38,7 +38,7 @@ export class Keys {
   readonly #claims = new Map<Link, Map<number, Claim[]>>();
   /** `disconnect` handlers still read their numbers. */
   readonly #ended = new WeakMap<Connection, Claim[]>();
-  /** The keys that are held without a connection, each with its expiry time, earliest first. */
+  /** The routing keys that this worker still holds without a connection, each with its expiry time, earliest first. */
   readonly #unclaimed = new Map<Hold, number>();
   #stopKeeping: (() => void) | undefined;
   #highest = 0;
@@ -51,7 +51,7 @@ export class Keys {
     return this.#holds.size;
   }
 
-  /** Sets whether a key stays held for a while after its last connection has ended. */
+  /** Sets whether this worker keeps a routing key for a while after the key's last connection has ended. */
   keep(isOn: boolean): void {
     this.#stopKeeping?.();
     this.#stopKeeping = isOn ? onTick(() => this.#expire(performance.now())) : undefined;

@@ -1,4 +1,4 @@
-// Finds the properties that an application has put on a socket, and that the socket lacks after a move.
+// Finds the properties that an application has put on a socket, and that are lost when it moves to another worker.
 //
 // Only `socket.data` moves. The next worker's middleware and `connection` handlers normally set the rest again. A value
 // that they set, such as a timer, may differ on that worker. A value that other code has set or changed must be equal.
@@ -45,8 +45,8 @@ export class Properties {
   }
 
   /**
-   * Records the properties after the `connection` event. One that changed on the previous worker still counts as
-   * changed.
+   * Records the application's properties on a socket after the `connection` event, to detect later changes. A property
+   * that had changed on the socket's previous worker still counts as changed.
    */
   connected(socket: Socket, { changed = {} }: SavedProperties = {}): void {
     const saved = this.#added(socket);
@@ -65,8 +65,8 @@ export class Properties {
   }
 
   /**
-   * Whether a property has been assigned since the last `describe`. It ignores changes inside values, which cost more
-   * to find.
+   * Whether the application has assigned a property of the socket since the last `describe`. Changes inside a
+   * property's value are ignored, because they cost more to find.
    */
   hasAssignment(socket: Socket): boolean {
     const saved = this.#entries.get(socket)?.saved;

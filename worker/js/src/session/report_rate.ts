@@ -1,18 +1,24 @@
-// Limits how often a worker reports one session to its backup node (see reports.ts). Each report costs a withdrawal at
-// every node, and copies of the session's events in the backup's journal.
+// Limits how often a worker reports one session to its backup node, which keeps a copy for recovery (see reports.ts).
+// Each report costs a later frame to every node that withdraws it, and copies of the session's events on the backup.
 
 const REPORTS_PER_SECOND = 50;
-/** Also the most bytes of events that are copied with one report, and the largest state that is compared for one. */
+/**
+ * The most bytes per second that one session may send to its backup node. It also limits the events that are copied
+ * with one report, and the size of a state that is reported directly after an emit.
+ */
 export const BYTES_PER_SECOND = 64 * 1024;
 
-/** Two leaky buckets, each of which holds the allowance of one second. */
+/**
+ * Limits one session's reports to its backup node, with leaky buckets for their number and their bytes. Each bucket
+ * holds the allowance of one second.
+ */
 export class ReportRate {
   #reports = 0;
   #bytes = 0;
   #newBytes = 0;
   #countedAt = 0;
 
-  /** Counts bytes toward the next report. */
+  /** Adds bytes to the size of the session's next report to its backup node. */
   add(bytes: number): void {
     this.#newBytes += bytes;
   }

@@ -1,5 +1,6 @@
-// Reports each recoverable session to a second node, its backup, so that the session survives the loss of this worker
-// together with its node. When the session changes, the worker withdraws the report until it has sent a new one.
+// Reports the state of each recoverable session to a second node, its backup, so that the session survives the loss of
+// this worker together with its node. When the session changes, the worker withdraws the report (marks it as outdated
+// on all nodes) until it has sent a new one.
 //
 // Invariants:
 // - After a join, a leave or an emit, every link carries the withdrawal before any later frame.
@@ -15,7 +16,10 @@ import { frames, type SessionReport } from "../wire/outbound.js";
 import { type Packet, sizeOf } from "../wire/packet.js";
 import { BYTES_PER_SECOND, ReportRate } from "./report_rate.js";
 
-/** A session is reported this many ticks after its start, its last join or leave, or its last emit above the limits. */
+/**
+ * A session is reported to its backup node this many ticks after its start, its last join or leave, or its last emit
+ * above the rate limits.
+ */
 const QUIET_TICKS = 3;
 
 export interface Session extends SessionReport {
@@ -33,7 +37,7 @@ interface Status {
   /** That of the last report or withdrawal, or 0. */
   serial: number;
   isReported: boolean;
-  /** Whether the worker has notified the nodes that the session has no report because it exceeds the rate limits. */
+  /** Whether the nodes have been notified that the session exceeds the rate limits, and so has no current backup. */
   isBusy: boolean;
   readonly rate: ReportRate;
   dueTick: number;
@@ -48,7 +52,7 @@ export class Reports {
   readonly #saveState: (socket: Socket) => void;
   readonly #statuses = new Map<Session, Status>();
   readonly #pending = new Set<Status>();
-  /** The sessions with an emit since the last microtask. */
+  /** The sessions that have had an emit, and whose backups the next microtask renews. */
   readonly #emitted = new Set<Status>();
   /** Spreads the workers over the nodes. One worker has few backups, so that its frames share writes. */
   readonly #choice = Math.random();
@@ -82,7 +86,7 @@ export class Reports {
     if (status.isReported && status.backup) this.#report(status, status.backup);
   }
 
-  /** Withdraws the session's report. Call it directly after a join or a leave. */
+  /** Marks the session's copy on its backup node as outdated. Call it directly after a join or a leave. */
   noteChange(session: Session): void {
     const status = this.#statuses.get(session);
     if (!status) return;
@@ -91,8 +95,8 @@ export class Reports {
   }
 
   /**
-   * Withdraws the session's report. Call it directly after an emit. The next report follows in a microtask, because the
-   * calling code may still change `data`.
+   * Marks the session's copy on its backup node as outdated. Call it directly after an emit. The copy is renewed only
+   * in a microtask, because the calling code may still change `socket.data`.
    */
   noteEmit(session: Session, bytes: number): void {
     const status = this.#statuses.get(session);
@@ -120,7 +124,10 @@ export class Reports {
     this.#stopTicks = undefined;
   }
 
-  /** Notifies the nodes that the report is outdated. With `lazy`, the frame may be delayed for all but the backup. */
+  /**
+   * Notifies the nodes that the session's copy on its backup node is outdated. With `lazy`, the frame may be delayed
+   * for all nodes but the backup.
+   */
   #withdraw(status: Status, lazy: boolean): void {
     status.isReported = false;
     status.serial = ++this.#serial;
@@ -200,7 +207,7 @@ export class Reports {
   #saveAndReport(status: Status, backup: Link): void {
     const { state, session } = status;
     if (session.last !== status.copied) this.#saveState(session.socket);
-    // A listener for the warning about unsaved data may have disconnected the socket.
+    // Stop if the socket is gone: saving can warn about unsaved data, and a listener may then have disconnected it.
     if (!this.#pending.delete(status)) return;
     if (status.state !== state) status.rate.add(status.state.length);
     this.#report(status, backup);
@@ -223,8 +230,8 @@ export class Reports {
 }
 
 /**
- * Sends the backup the newest events after a position, up to a size limit. A client that has missed older ones gets a
- * new session.
+ * Sends the backup node the session's newest events after position `after`, up to a size limit. A client that has
+ * missed older ones cannot recover from the backup, and gets a new session.
  */
 function copyEmits({ id, emits }: Session, backup: Link, after: number): void {
   let first = emits.length;

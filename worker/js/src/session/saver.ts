@@ -68,13 +68,13 @@ export class Saver {
   }
 
   /**
-   * Saves a socket that has joined or left a room when its running handlers end. They often record the room in
+   * Saves a socket that has joined or left a room, once its running handlers have ended. They often record the room in
    * `socket.data`, and after a crash the socket would otherwise have the room without that record.
    */
   saveAfterHandlers(socket: Socket): void {
     if (!this.#saved.has(socket) || this.#awaitingHandlers.has(socket)) return;
     this.#awaitingHandlers.add(socket);
-    // The calling handler counts as work only when it has returned its promise.
+    // Start a little later, because the calling handler is tracked as running only once it has returned its promise.
     soon(async () => {
       await connectionOf(socket).work.idle(RECENT_HANDLERS, ROUND_MS, performance.now());
       this.#awaitingHandlers.delete(socket);

@@ -95,7 +95,7 @@ export class Sessions {
     this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close });
   }
 
-  /** Whether the cluster holds the sessions of new sockets. */
+  /** Whether the nodes store the sessions of new sockets for connection state recovery. */
   get hasRecovery(): boolean {
     return this.#options.hasRecovery;
   }
@@ -116,7 +116,7 @@ export class Sessions {
         const connection: unknown = client.conn;
         if (!(connection instanceof Connection)) return stock.createSocket(client, auth);
         const entry = connection.entry(namespace.name);
-        // With `auth`, socket.io looks for a session in the application's adapter.
+        // Pass no `auth` if the nodes restore sessions, because socket.io would use it to look for one in the adapter.
         const lookup = entry?.from || this.hasRecovery ? {} : auth;
         const socket = await connection.withHeadOnly(() => stock.createSocket(client, lookup));
         socket.handshake.auth = auth;
@@ -163,7 +163,8 @@ export class Sessions {
 
   /**
    * Whether a JOIN could reach a node that no longer has the socket, which would make the socket's next recovery fail.
-   * A node that closes a socket keeps it until PARK, but only if it had received the socket's ADMIT.
+   * This is possible until the socket's ADMIT frame is confirmed: a node keeps a closed socket for its worker only if
+   * it had received that frame.
    */
   mayEndAnyTime(socket: Socket): boolean {
     return this.#unconfirmed.has(socket) && this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);
@@ -228,7 +229,7 @@ export class Sessions {
     drop(socket);
   }
 
-  /** Refuses to recover another user's session, which stays stored. The node then sends ENTER for a new session. */
+  /** Refuses a client's recovery of another user's session, which stays stored. The node then starts a new session. */
   #decline(socket: Socket): void {
     const [connection, { name }] = [connectionOf(socket), socket.nsp];
     const entry = connection.entry(name);
@@ -307,8 +308,8 @@ export class Sessions {
   }
 
   /**
-   * Completes a move, so that the node forwards the client's packets again. If the socket has lost a property, it
-   * closes the connection instead.
+   * Completes a socket's move to this worker, so that the node forwards the client's packets again. Closes the
+   * connection instead if the socket lacks a property that the application had set on the previous worker.
    */
   #endMove(socket: Socket, properties: SavedProperties = {}): void {
     const connection = connectionOf(socket);

@@ -1,13 +1,17 @@
 // Encodes the dates of MessagePack clients in the default parser's JSON, so that they stay dates.
 //
-// A date is its ISO text with the final Z written as an escape, which `JSON.stringify` never does. Any other reader of
-// JSON gets the usual string. The case of the escape selects one of the two extensions that MessagePack has for dates.
+// A date is its ISO text with the final Z written as a Unicode escape, which `JSON.stringify` never does. Any other
+// JSON parser reads the usual string. The case of the escape's last hex digit selects one of MessagePack's two date
+// extensions.
 
 import { randomUUID } from "node:crypto";
 import { isDate } from "node:util/types";
 import { Decoder, Encoder, type Packet } from "socket.io-parser";
 
-/** `notepack` is the extension of socket.io-msgpack-parser 3, and `timestamp` that of the specification. */
+/**
+ * The end of a date's JSON string for each MessagePack date extension: `notepack` is that of socket.io-msgpack-parser
+ * 3, and `timestamp` that of the MessagePack specification.
+ */
 const ENDINGS = { notepack: '\\u005a"', timestamp: '\\u005A"' };
 const DATE = /("[-+]?\d{4,6}-\d\d-\d\dT[\d:.]{12,18})\\u005[aA]"/g;
 /** A temporary suffix that marks a date's text during `JSON.stringify`. */
@@ -19,11 +23,11 @@ const marking = new Encoder(function (this: Record<string, unknown>, key: string
   return typeof value === "string" && isDate(this[key]) ? value + MARK : value;
 });
 
-/** A parser of socket.io whose packets keep their dates. */
+/** Returns a socket.io parser for the default format that marks dates, so that they are decoded as dates again. */
 export function parserWithDates(extension: DateExtension): { Encoder: typeof Encoder; Decoder: typeof Decoder } {
   class DateEncoder extends Encoder {
     override encode(packet: Packet): unknown[] {
-      // socket.io-parser replaces the data of a binary packet.
+      // Encode a copy, because socket.io-parser replaces the `data` of a binary packet.
       const parts = super.encode({ ...packet }) as [string, ...unknown[]];
       if (!parts[0].includes('Z"')) return parts;
       const [text, ...attachments] = marking.encode({ ...packet }) as typeof parts;

@@ -17,19 +17,25 @@ export interface NodeSettings {
   recovery_window_ms?: number;
   /** The interval of the node's PING on this link. */
   ping_ms: number;
-  /** Whether the node supports SEEN. */
+  /** Whether the node supports SEEN, with which a worker confirms a join or a leave that the node has reported. */
   seen?: boolean;
   /** Whether the node distinguishes the room 7 from the room "7". */
   types?: boolean;
-  /** Whether the node supports RETAIN and AWAIT_REPLAY_SINCE. */
+  /** Whether the node supports the frames for retained events: RETAIN and AWAIT_REPLAY_SINCE. */
   values?: boolean;
-  /** Whether the node delays an operation until it has applied the removals in its stamp. */
+  /**
+   * Whether the node delays an operation until it has applied the bulk joins, leaves and disconnects that the preceding
+   * AFTER frame lists.
+   */
   removals?: boolean;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
 }
 
-/** Identifies a bulk join, leave or disconnect of another sender. Any of them can remove a socket from a broadcast. */
+/**
+ * Identifies a bulk join, leave or disconnect by its issuing worker or emitter and its sequence number there. Each of
+ * these can remove a socket from a broadcast's recipients, a join through `except`.
+ */
 export interface Removal {
   sender: string;
   position: number;
@@ -78,7 +84,10 @@ export interface Handshake {
   cors?: boolean;
   /** The URL is outside the node's path, and may be for another server. */
   other_path?: boolean;
-  /** The session may move to another node, so the node requests the findings of the guards. */
+  /**
+   * Whether the node requests digests of what middleware adds to the request, because the session may move to another
+   * node, where they must be equal.
+   */
   compare?: boolean;
   /** Another node has already accepted the client, and keeps serving it if this worker refuses. */
   repeated?: boolean;

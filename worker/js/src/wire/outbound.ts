@@ -10,11 +10,11 @@ export const SUBMIT = 4;
 export const RESUBMIT = 8;
 export const FOR_REPLAY = 16;
 /**
- * Flags for the most common values of `Target.types`. Other values travel as an extra entry in `except`, with which a
- * node of 0.7.0 would not store the event for replay.
+ * Frame flags for the most common values of `Target.types`. Other values travel as an extra entry in `except`. The
+ * flags avoid that entry, because with it a node of 0.7.0 would not store the event for replay.
  */
 const TYPE_FLAGS: Record<string, number> = { n: 32, t: 64 };
-/** The flag of `admit` for a session that the cluster holds. */
+/** The flag of `admit` for a socket whose session the nodes store for recovery. */
 export const SESSION = 2;
 /** The flag of `toAll` for frames that the home node applies too. */
 export const WITH_HOME = 2;
@@ -25,7 +25,7 @@ const WITH_STATE = 2;
 const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
 /** The field `seq` of BROADCAST and PUBLISH. A node of 0.7.0 appends a token to the event for any other value. */
 const NO_SEQ = 0;
-/** The frame kind of a stamp, which lists the operations that a node must apply before the next frames. */
+/** The kind of the frame that lists the operations of other workers and emitters which a node must apply first. */
 export const AFTER = 119;
 
 export interface Target {
@@ -100,7 +100,7 @@ export interface SessionReport {
 
 export interface Publication {
   number: number;
-  /** Has exactly one room. With `isForReplay` it may have none, which stands for the namespace. */
+  /** The recipients: exactly one room. With `isForReplay` there may be none, which stands for the whole namespace. */
   target: Target;
   packet: Packet;
   isForReplay: boolean;
@@ -167,7 +167,10 @@ export const frames = {
     targeted(w.begin(125), target, isValue ? FOR_REPLAY : 0)
       .packet(packet)
       .finish(),
-  /** `AWAIT_REPLAY`, or `AWAIT_REPLAY_SINCE` if `ageMs` states how long the handler had run before its join. */
+  /**
+   * Announces a join for which the node replays the room's stored events once the worker sends SETTLED. `ageMs` is how
+   * long the handler had run before the join; above 0 it selects `AWAIT_REPLAY_SINCE` over `AWAIT_REPLAY`.
+   */
   awaitReplay(conn: number, namespace: string, room: string, ageMs = 0) {
     w.begin(ageMs > 0 ? 126 : 122);
     w.u64(conn).str(namespace).str(room).u32(0);
@@ -194,7 +197,10 @@ export const frames = {
   released: (conn: number, kept: boolean) => w.begin(88).u64(conn).u8(Number(kept)).finish(),
   resumed: (conn: number, namespace: string) => w.begin(89).u64(conn).str(namespace).finish(),
   ready: () => w.begin(90).finish(),
-  /** A stamp that lists removals. The leading pair of zeros distinguishes it from a stamp that a node has added. */
+  /**
+   * Lists the bulk joins, leaves and disconnects that a node must apply before the next frames. The leading pair of
+   * zeros distinguishes this from an AFTER frame that a node has added.
+   */
   after: (removals: readonly Removal[]) => {
     w.begin(AFTER).u32(removals.length + 1);
     w.u64(0).u64(0);

@@ -41,7 +41,7 @@ export class Reader {
     return Buffer.from(this.#buffer.subarray(this.#take(this.u32()), this.#at));
   }
 
-  /** The eight bytes of a sender's id. */
+  /** Reads the eight-byte id of a worker or an emitter. */
   sender(): string {
     return String.fromCharCode(...Array.from({ length: 8 }, () => this.u8()));
   }

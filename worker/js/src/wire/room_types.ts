@@ -34,7 +34,7 @@ export function parseTypedName(name: string): { room: string; isUntyped: boolean
   return { room: letter === "n" ? twinOf(text) : text, isUntyped: false };
 }
 
-/** All rooms that these results of `typedNameOf` stand for. */
+/** Converts results of `typedNameOf` back to rooms. A numeric name without a type yields both rooms, as 7 and "7". */
 export function roomsMeantBy(names: readonly string[]): string[] {
   return names.map(parseTypedName).flatMap(({ room, isUntyped }) => (isUntyped ? [room, twinOf(room)] : [room]));
 }
@@ -50,7 +50,9 @@ export function targetOf(
   return { namespace, rooms: namesOf(rooms), except: namesOf(except), types };
 }
 
-/** For each room `n` (number), `t` (text) or `-` (no type), without trailing dashes. */
+/**
+ * Encodes the rooms' types as one letter each: `n` (number), `t` (text) or `-` (no type). Trailing dashes are omitted.
+ */
 function lettersOf(rooms: Iterable<unknown> | undefined): string {
   let [letters, index] = ["", 0];
   for (const room of rooms ?? []) {

@@ -54,7 +54,7 @@ export class Writer {
     return this;
   }
 
-  /** The eight bytes of a sender's id. */
+  /** Writes the eight-byte id of a worker or an emitter. */
   sender(id: string): this {
     this.#append(Buffer.from(id, "latin1"));
     return this;

@@ -293,12 +293,15 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
 
 
 async def _renew_reports(worker: Worker) -> bool:
-    """Adds the session reports to the write that has their events. Returns whether later emits need another write."""
+    """Renews the backups of the sessions that have had an emit, so that they share a write with those events.
+
+    Returns whether later emits need another renewal.
+    """
     with worker.lock:
         renewals = worker.sockets.reports.renewals()
     if not renewals:
         return False
-    # `emit` yields once, and the code after it may still change the session.
+    # Let the emitting handlers continue first: `emit` yields once, and the code after it may change the session.
     await asyncio.sleep(0)
     with worker.lock:
         worker.sockets.sessions.renew_reports(renewals)

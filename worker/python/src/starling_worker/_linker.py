@@ -38,11 +38,14 @@ class Target(NamedTuple):
     server: Any
     route: list[Any]
     obstacle: str | None = None
-    """Why it cannot be a worker."""
+    """Why this Socket.IO server cannot be a worker, or None if it can."""
     further: str | None = None
-    """Set if the HTTP server has more Socket.IO servers: `local` if one of them needs a worker, or else `shared`."""
+    """Set if the HTTP server has more Socket.IO servers.
+
+    It is `shared` if each has a message queue or is named by `--local-server`, and otherwise `local`.
+    """
     others: tuple[Any, ...] = ()
-    """Those other Socket.IO servers, even if `use_starling` has chosen this one."""
+    """The HTTP server's other Socket.IO servers, also if `use_starling` has chosen this one."""
 
 
 def find(http_server: str, application: object) -> Target | None:
@@ -62,7 +65,7 @@ def find(http_server: str, application: object) -> Target | None:
 
 
 def check_side_servers(servers: Iterable[Any]) -> None:
-    """Reports each mounted server to the supervisor, with an objection if processes would not share its rooms."""
+    """Reports additional Socket.IO servers to the supervisor, and a problem if their rooms would be split."""
     for server in servers if control.has_peers() else ():
         if not Mounts(server).exist:
             continue
@@ -88,7 +91,10 @@ def _path_of(server: Any) -> str:
 
 
 def _rank(target: Target) -> tuple[bool, bool, str]:
-    """Sorts servers that need a worker first, then the default path. Mounts of aiohttp and Tornado have no path."""
+    """The sort key for choosing among Socket.IO servers: first those that need a worker, then that on the default path.
+
+    Mounts of aiohttp and Tornado have no known path.
+    """
     path = str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
     return not _needs_worker(target.server), path != first_client.DEFAULT_PATH, path
 
@@ -169,7 +175,10 @@ def _obstacle(http_server: str, server: Any) -> str | None:
 
 
 def _obstacle_in_version(server: Any) -> str | None:
-    """Why a python-socketio before 5.12 stays a stock server. None if a flag or a cluster needs a worker."""
+    """Why a server with python-socketio before 5.12 is not made a worker.
+
+    None if it is newer, or a worker is required.
+    """
     if has_reasons(server) or control.needs_worker():
         return None
     flag = "--workers 2" if adapter.name_of(server.manager) else "--adapter replace"

@@ -118,7 +118,10 @@ class _Supervisor:
             self._received, self._report_at = total, time.monotonic() + _REPORT_SECONDS
 
     def report_load(self, load: tuple[int, int] | None) -> None:
-        """Reports the numbers of clients and keys if they have changed. `load` is None unless the worker lingers."""
+        """Reports the numbers of clients and routing keys to the supervisor if they have changed.
+
+        `load` is None unless the worker is finishing its last clients after a reload or SIGTERM.
+        """
         if load and load != self._load:
             self._send(f"lingering {load[0]} {load[1]}")
         self._load = load

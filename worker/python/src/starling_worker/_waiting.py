@@ -1,6 +1,7 @@
-"""Holds the main HTTP server of an application that must be a worker, until that routes to a Socket.IO server.
+"""Handles an HTTP server that listens before it routes to Socket.IO, in an application that must become a worker.
 
-A running server cannot give up its listener, so the node has its addresses from the start, and forwards its pages.
+A running server cannot give up its listener, so the node takes its addresses from the start, and forwards ordinary HTTP
+requests to it.
 
 Invariants:
 - The supervisor's private port stays free for another server, which may turn out to be the one with Socket.IO. The

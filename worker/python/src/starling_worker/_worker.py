@@ -328,7 +328,7 @@ class Worker:
             self._closing.begin(window, ends_links=True)
 
     def drain(self, window: float, responses: float = math.inf) -> "Future[None]":
-        """As `stop`, but the links stay open, so the application can emit. HTTP responses get `responses` seconds."""
+        """As `stop`, but the links stay open for emits. Pending HTTP responses get `responses` seconds to finish."""
         with self.lock:
             self._closing.begin(window, ends_links=False, responses=responses)
             return self._closing.drained

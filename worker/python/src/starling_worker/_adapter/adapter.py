@@ -35,12 +35,15 @@ _MESSAGES = ("_handle_emit", "_handle_enter_room", "_handle_leave_room", "_handl
 
 
 def name_of(manager: object) -> str | None:
-    """None for the manager of a server that was given none."""
+    """The class name of the application's client manager, or None if it is python-socketio's default."""
     return None if type(manager) in (socketio.Manager, socketio.AsyncManager) else type(manager).__name__
 
 
 def obstacle(manager: object) -> str | None:
-    """A reason to serve as stock, if the application's subclass would not work on top of a local manager."""
+    """Why the application's client manager keeps its server from being a worker, or None.
+
+    That is so if its own classes would bypass the node, or use a name that `LocalManager` adds.
+    """
     added = {*dir(AsyncLocalManager), "_parts"} - {*dir(AsyncPubSubManager)}
     own_classes = [kind for kind in type(manager).__mro__ if not kind.__module__.startswith("socketio.")]
     for kind in own_classes:
@@ -83,12 +86,15 @@ class Adapter:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the preload has made this worker, without `resume`, and bypasses no manager of the application."""
+        """Whether the worker was created without `use_starling` or `resume`, and bypasses no custom client manager."""
         return self._options.automatic and not self._options.resume and (self.is_kept or not self._name)
 
     @property
     def isolates(self) -> bool:
-        """Whether `isolate` has an effect. Not with recovery: a session on another worker would miss broadcasts."""
+        """Whether `isolate` has an effect.
+
+        It has none with `recover`, because a session on another worker would miss broadcasts.
+        """
         return self.is_plain and not self._options.recover
 
     @property
@@ -114,7 +120,7 @@ class Adapter:
         return {"mode": self._mode, "name": self._name}
 
     def changes(self, parts: Parts) -> list[tuple[Any, str, Any]]:
-        """The attributes that make the server use the nodes."""
+        """The assignments that make the server use the nodes, each as (object, attribute name, new value)."""
         is_async = self._server.is_asyncio_based()
         shared: Any = AsyncManager if is_async else Manager
         if not self._requested:
@@ -132,7 +138,10 @@ class Adapter:
         return [(self._manager, "__class__", kind)]
 
     def subscribe(self) -> None:
-        """python-socketio would wait for the first client, and until then nothing would be counted."""
+        """Initializes the client manager now, so that its queue's messages are counted from the start.
+
+        python-socketio would wait for the first client.
+        """
         if self._mode != "replace" and not self._server.manager_initialized:
             self._server.manager_initialized = True
             self._manager.initialize()

@@ -23,13 +23,14 @@ class Collector:
         self._is_closed = False
 
     def add(self, frame: bytes) -> None:
-        """A forked child may never call `close`, so its frames do not wait."""
+        """Adds a frame to the batch. A forked child sends it at once, because the child may never call `close`."""
         if os.getpid() != self._pid:
             self._send(frame)
             return
         with self._lock:
             if self._bytes + len(frame) > _MAX_BYTES:
-                # A node refuses a batch as a whole, so a large frame gets its own.
+                # Send the collected frames first, so that a large frame travels alone: a node refuses a batch as a
+                # whole.
                 self._flush(unsent=1)
             self._frames.append(frame)
             self._bytes += len(frame)
@@ -44,7 +45,10 @@ class Collector:
                 self._flush()
 
     def _flush(self, unsent: int = 0) -> None:
-        """`unsent` counts the frames that are not collected yet, and that a failure also loses."""
+        """Sends the collected frames.
+
+        `unsent` is the number of further frames that a failure loses, for the error message.
+        """
         frames, self._frames, self._bytes = self._frames, [], 0
         try:
             if frames:

@@ -42,7 +42,7 @@ def _names(room: Any) -> list[str]:
 
 
 def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
-    """Whether the socket is being restored and the nodes have it in one of the rooms."""
+    """Whether the socket is being resumed or recovered, and the nodes list it as a member of one of `rooms`."""
     frame = socket.restoring
     return frame is not None and any(room in (None, frame.sid) or room_name(room) in frame.rooms for room in rooms)
 
@@ -60,7 +60,10 @@ class Emitter:
         return self._is_isolated
 
     def isolate(self, is_on: bool) -> None:
-        """Limits the broadcasts that are not stored to the clients of this process."""
+        """Sets whether broadcasts reach only the clients of this process.
+
+        Those that the nodes store still reach all.
+        """
         self._is_isolated = is_on
 
     def emit(
@@ -74,7 +77,10 @@ class Emitter:
         to: Any = None,
         ignore_queue: bool = False,
     ) -> None:
-        """Has the signature of `Manager.emit`. Unless `acks_from_all`, callbacks are as with a message queue."""
+        """Implements `Manager.emit`.
+
+        Unless `acks_from_all` is set, a callback needs a room and runs only once, as with a message queue.
+        """
         room = to or room
         if callback and not (ignore_queue or self._acks_from_all):
             if room is None:
@@ -94,9 +100,9 @@ class Emitter:
         to: Any = None,
         **_: object,
     ) -> None:
-        """For a message that every process receives, which often has no recipient in this one."""
+        """Emits to this process's clients only, for a message that the application's queue sends to all processes."""
         namespace, room = namespace or "/", to or room
-        # The nodes keep a session's rooms while no process has its socket.
+        # Send even without local members if sessions are stored, because a disconnected session may be in the room.
         concerns_sessions = self._links.keeps_sessions and not is_socket_id(room)
         if concerns_sessions or self._has_members(namespace, room) or self._links.rules.retains(event):
             self._send(event, data, namespace, room, skip_sid, callback, is_local=True, follows_moves=False)
@@ -105,7 +111,7 @@ class Emitter:
         table = self._server.manager.rooms.get(namespace, ())
         if isinstance(room, str):
             return room in table
-        # A room that another process has joined for a socket may be known only by its name.
+        # Also try the room's string name, under which the table may list a join that another process has made.
         return any(each in table or room_name(each) in table for each in as_list(room))
 
     def _send(
@@ -143,7 +149,8 @@ class Emitter:
                 if not callback and len(names) <= 1:
                     direct = [each for each in pending if not defer_event(each, name, packet, is_stored=for_replay)]
                 self._write(direct, payload, packet, callback, names or [""])
-                # A history event can reach the node after the admission of a socket that has just received it.
+                # Skip these sockets, which get the event directly. Otherwise they could get it twice, because an event
+                # for a history room can reach their node after they are admitted.
                 skipped += [socket.sid for socket in pending]
             is_certain = for_replay or all(self._sockets.find(sid, namespace) for sid in skipped)
             target = Target(namespace, names, skipped, "" if is_certain else SKIPS_SOCKETS)
@@ -157,7 +164,11 @@ class Emitter:
                 self._links.retain(target, packet, is_for_all)
 
     def _is_sender(self, sid: str, namespace: str) -> bool:
-        """Any other skipped sid stands for a user, who has another one after a reload and must not get the event."""
+        """Whether `sid` is the socket whose handler is emitting.
+
+        An event that skips any other socket is not stored for replay: that user has a new sid after a page reload, and
+        would then receive it.
+        """
         handler = current_handler.get()
         return handler is not None and self._server.manager.sid_from_eio_sid(handler.eio_sid, namespace) == sid
 
@@ -168,14 +179,17 @@ class Emitter:
     def _pending_members(self, namespace: str, rooms: list[Hashable], skipped: list[str]) -> list[Socket]:
         """The recipients whose connect handler is running. A broadcast misses them, because no node has them yet."""
         if rooms == [None] and hasattr(self._server.manager, "is_pre_connected"):
-            # The versions of python-socketio that have this method exclude them from a broadcast to the namespace.
+            # Versions of python-socketio with this method exclude connecting sockets from a broadcast to the namespace.
             return []
         candidates = (each for each in self._sockets.pending() if each.namespace == namespace)
         members = (each for each in candidates if any(self._sockets.is_member(each, room) for room in rooms))
         return [socket for socket in members if socket.sid not in skipped and not _is_held_in(socket, rooms)]
 
     def _former_members(self, namespace: str, rooms: list[Hashable]) -> list[str]:
-        """The sockets being restored that have left the rooms. Their nodes learn that only at their admission."""
+        """The ids of resumed or recovered sockets whose connect handler is running and has left `rooms`.
+
+        A broadcast must skip them, because their nodes still list them as members.
+        """
         held = (each for each in self._sockets.pending() if each.namespace == namespace and _is_held_in(each, rooms))
         left = (each for each in held if each.restored_rooms.isdisjoint(map(room_name, rooms)))
         return [each.sid for each in left if not any(self._sockets.is_member(each, room) for room in rooms)]

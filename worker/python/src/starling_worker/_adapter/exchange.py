@@ -11,21 +11,21 @@ from typing import NamedTuple
 
 from .._wire.fields import Json
 
-# A page of users has up to 1.6 MB.
+# The limit for a response's size. It must fit a page of `presence` results, which has up to 1.6 MB.
 _MAX_RESPONSE = 4 << 20
 
 
 class Response(NamedTuple):
     status: int
     body: Json
-    """Empty unless the body is a JSON object."""
+    """The parsed body, or an empty dict if it is not a JSON object."""
     will_close: bool
 
 
 def exchange(stream: socket.socket, path: str, headers: str, body: bytes | None) -> Response:
     """Sends a POST, or without a body a GET. `headers` are whole lines."""
     method, length = ("GET", "") if body is None else ("POST", f"Content-Length: {len(body)}\r\n")
-    # A node that refuses a large body replies without reading it.
+    # Ignore a failed write and read the response, because a node refuses a large body without reading it.
     with contextlib.suppress(ConnectionError):
         stream.sendall(f"{method} {path} HTTP/1.1\r\n{headers}{length}\r\n".encode() + (body or b""))
     with http.client.HTTPResponse(stream) as response:

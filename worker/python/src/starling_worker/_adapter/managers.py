@@ -21,7 +21,8 @@ from .jobs import Operations
 
 T = TypeVar("T")
 
-# Longer than a node delays a join. It ends the wait of a caller that blocks the reader of the link.
+# The longest wait for a node to apply a join or a leave. It is longer than a node delays a join, and frees a caller
+# that blocks the link's reader, and so cannot get the reply.
 _APPLY_SECONDS = 4
 
 
@@ -32,7 +33,10 @@ class Parts(NamedTuple):
     early: EarlyOperations
 
     def issue(self, method: str, *args: object, **named: object) -> Any:
-        """Runs a method of a client manager through the nodes, or keeps the call until the worker has linked."""
+        """Calls a client manager's method through the nodes.
+
+        Until the worker has connected to them, it queues the call.
+        """
         if self.early.is_open:
             with self.sockets.lock:
                 if self.early.is_open:
@@ -44,7 +48,10 @@ class Parts(NamedTuple):
 
 
 class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
-    """Reports each socket that python-socketio creates or deletes. In a forked child it acts as an emitter."""
+    """Notifies the worker of each socket that python-socketio creates or deletes.
+
+    In a forked child, which has no links, it sends operations as an `Emitter` does.
+    """
 
     _parts: Parts
 
@@ -61,7 +68,8 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
             socket = self._parts.sockets.find(sid, namespace)
             if socket and (name := room_name(room)) in socket.restored_rooms:
                 socket.restored_rooms.remove(name)
-                # A room that is not a literal, such as a UUID, was restored under its name on the nodes.
+                # Also leave the room's string name, under which a room that is not a literal, such as a UUID, was
+                # restored.
                 super().basic_leave_room(sid, namespace, name)
 
     def pre_disconnect(self, sid: str, namespace: str) -> Any:
@@ -154,7 +162,10 @@ class Manager(_Manager, socketio.Manager):  # type: ignore[misc]
         return self._can_disconnect(sid, namespace)
 
     def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
-        """As with a message queue, disconnects the client. The server passes `ignore_queue` to only forget it."""
+        """Disconnects the client, as a manager with a message queue does.
+
+        With `ignore_queue`, which the server passes, it only removes the socket from the tables.
+        """
         if ignore_queue:
             self.basic_disconnect(sid, namespace or "/")
         else:
@@ -169,7 +180,7 @@ class Manager(_Manager, socketio.Manager):  # type: ignore[misc]
 class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
     async def emit(self, *args: Any, **kwargs: Any) -> None:
         await self._call(self._emit, *args, **kwargs)
-        # The stock manager yields too. Otherwise a loop of emits would keep the links from writing.
+        # Yield to the event loop, as python-socketio's manager does. Otherwise a loop of emits would block all output.
         await asyncio.sleep(0)
 
     async def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
@@ -198,7 +209,10 @@ class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
                 await wait_for(applied, _APPLY_SECONDS)
 
     async def _call(self, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
-        """In a forked child the method blocks until a node has replied."""
+        """Calls `method`.
+
+        A forked child does so on a thread, because there the method blocks until a node has replied.
+        """
         if self._parts.sockets.lock.inherited:
             return await asyncio.to_thread(method, *args, **kwargs)
         return method(*args, **kwargs)
@@ -223,7 +237,10 @@ class LocalManager(Manager):
         return self._has(sid, namespace) and super().can_disconnect(sid, namespace)
 
     def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
-        """Only forgets the socket, as a stock manager does. A queue's manager does not pass `ignore_queue` on."""
+        """Only removes the socket from the tables, as python-socketio's default manager does.
+
+        `ignore_queue` has no effect, because a message queue's manager does not pass it on.
+        """
         self.basic_disconnect(sid, namespace or "/")
 
 

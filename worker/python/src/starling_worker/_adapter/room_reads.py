@@ -15,7 +15,7 @@ class RoomReads:
         return self._has_occurred
 
     def watching(self, kind: Any) -> type:
-        """A subclass of a client manager whose reads count."""
+        """Returns a subclass of the client manager `kind` that records when the application reads its rooms."""
 
         def rooms(manager: object) -> object:
             self._note_caller()

@@ -28,7 +28,10 @@ def install(
     timings: Timings,
     on_test_client: Callable[[], None],
 ) -> Callable[[], None]:
-    """Returns a function that restores the server. After a test client has attached, the server is a stock one."""
+    """Patches the server to use the worker, and returns a function that undoes this.
+
+    Attaching Flask-SocketIO's test client also makes the server run without Starling.
+    """
     server, sockets = application.server, parts.sockets
     if isinstance(server.manager, (Manager, AsyncManager)):
         raise StarlingError("unsupported", "use_starling has already been called for this server")
@@ -82,7 +85,10 @@ def install(
 
 
 def forbid_late_connect_handlers(server: Any) -> None:
-    """A namespace without a connect handler admits every client, so a late handler would let some of them past it."""
+    """Makes it an error to register a connect handler for a namespace that already admits clients.
+
+    Clients may have connected there without passing that handler.
+    """
     served = {*server.handlers, *server.namespace_handlers, *server.namespaces}
     serves_all = server.namespaces == "*"
     on, register_namespace = server.on, server.register_namespace

@@ -1,7 +1,7 @@
-"""Posts an emitter's frames to a node, and again to any node until one confirms them. It also sends its queries.
+"""Sends an emitter's frames and queries to the nodes over HTTP. Frames are retried on any node until one confirms them.
 
-The nodes recognize a repeat by its number. Nothing is buffered and no thread runs, so a process can fork or end at any
-time.
+The nodes recognize a repeated batch by its number. Nothing is buffered and no thread runs, so a process can fork or end
+at any time.
 """
 
 import contextlib
@@ -29,11 +29,11 @@ from .exchange import exchange
 
 TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
-# Longer than a node waits for a silent peer and for a room's owner together.
+# The timeout for a response. It exceeds a node's own timeouts for a silent peer and for a room's owner together.
 _RESPONSE_SECONDS = 8
-# The first attempt ends sooner if there is another address, because the node's machine may have failed.
+# The shorter timeout for the first attempt if there is another address, because the node's machine may have failed.
 _FIRST_RESPONSE_SECONDS = 3
-# A query goes to the next address after `_QUERY_SECONDS`. That node waits `_PEER_MS` for the silent one.
+# A query is retried at the next address after `_QUERY_SECONDS`. The queried node waits `_PEER_MS` for silent peers.
 _QUERY_SECONDS = 0.9
 _PEER_MS = 600
 _LAST_QUERY_SECONDS = 2
@@ -44,7 +44,7 @@ class _Refusal(StarlingError):
 
 
 def _is_idle_close(outcome: object) -> bool:
-    """Whether a request on an open connection may have failed because the node had closed that as idle."""
+    """Whether a request on a reused connection may have failed only because the node had closed the idle connection."""
     return isinstance(outcome, OSError) and not isinstance(outcome, TimeoutError)
 
 
@@ -74,7 +74,11 @@ class _Channel:
         self.connection = None
 
     def reset(self) -> None:
-        """Also discards the undelivered bytes. A node that returns may not know yet that their batch is a repeat."""
+        """Closes the connection with a TCP reset, which discards undelivered bytes.
+
+        Otherwise a node that becomes reachable again could apply them, not knowing yet that the batch was retried
+        elsewhere.
+        """
         if self.connection:
             with contextlib.suppress(OSError):
                 self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -82,14 +86,14 @@ class _Channel:
 
 
 class _Process:
-    """What a forked child must not share with its parent."""
+    """The emitter's state for one process. A forked child gets its own, so that it shares no id or connection."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self.id = secrets.randbits(64)
         self.numbers = itertools.count(1)
         self.batches = _Channel(Dialer(_CONNECT_SECONDS))
-        # A query can take a second, so it does not share a connection with batches or with another thread's query.
+        # The idle connections for queries. A query can take a second, so it shares none with batches or other queries.
         self.idle: deque[_Channel] = deque()
 
     def take_idle(self) -> _Channel:
@@ -113,13 +117,13 @@ class Sender:
         self._key = key
         self._authorization = f"Authorization: Bearer {key}\r\n" if key else ""
         self._timeout = timeout
-        # The first one is in use.
+        # The nodes' addresses. Batches go to the first one, and a failure rotates the list.
         self._addresses = deque(dict.fromkeys([*seeds, *others]))
         self._processes: dict[int, _Process] = {}
         self._notices = Notices()
 
     def send(self, frames: bytes) -> None:
-        """Returns when the frames have reached the nodes that keep up."""
+        """Sends a batch of frames, with retries. Returns when all nodes that are not lagging have received it."""
         process = self._process()
         deadline = time.monotonic() + self._timeout
         with process.lock:
@@ -137,7 +141,8 @@ class Sender:
                 causes[address] = f"{address}: {cause}"
                 if was_open and _is_idle_close(cause):
                     continue
-                # An address that a node has listed may lead somewhere else from here.
+                # Only a configured address can refuse for good. One that a node has listed may lead elsewhere from this
+                # host.
                 if isinstance(cause, _Refusal) and address in self._seeds:
                     refusal = StarlingError(cause.code, cause.message)
                 if refusal and causes.keys() >= set(self._seeds):
@@ -148,7 +153,7 @@ class Sender:
                 time.sleep(min(0.05 * (attempt // len(self._addresses)), 1))
 
     def query(self, query: Query) -> Json:
-        """Returns the reply of the first address that has one. Each address gets one attempt."""
+        """Tries each node's address once, and returns the first successful reply."""
         process, path = self._process(), query.path(_PEER_MS)
         channel, failures = process.take_idle(), dict[Address, Exception]()
         addresses = sorted(self._addresses, key=lambda each: each != channel.address)
@@ -188,7 +193,10 @@ class Sender:
     def _attempt(
         self, channel: _Channel, address: Address, path: str, frames: bytes, seconds: float
     ) -> Exception | None:
-        """Returns an error after which another address can succeed, and raises any other."""
+        """Posts the frames to one address.
+
+        Returns None on success, or the error if another address may succeed. Raises any other error.
+        """
         outcome = self._request(channel, address, path, frames, seconds)
         if isinstance(outcome, Exception):
             return outcome

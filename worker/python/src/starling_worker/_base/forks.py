@@ -21,7 +21,7 @@ _sockets: set[_Socket] = set()
 
 @contextlib.contextmanager
 def private(stream: _Socket) -> Iterator[None]:
-    """In a child, replaces the socket with one that never has input."""
+    """Protects a socket during the block: in a forked child it is replaced with one that never has input."""
     _sockets.add(stream)
     try:
         yield
@@ -30,14 +30,18 @@ def private(stream: _Socket) -> Iterator[None]:
 
 
 def spawn(target: Callable[..., None], *args: object) -> threading.Thread:
-    """Starts a daemon thread, which does nothing more in a child."""
+    """Starts a daemon thread.
+
+    If it is a greenlet that survives `fork`, it blocks for ever in the child once `target` ends.
+    """
     pid = os.getpid()
 
     def run() -> None:
         try:
             target(*args)
         finally:
-            # A greenlet survives `fork`, and then fails at the worker's lock. Ending it would fail in `threading`.
+            # In a forked child, a surviving greenlet fails at the worker's lock. Block it, because ending it would
+            # raise an error in `threading`.
             if os.getpid() != pid:
                 threading.Event().wait()
 

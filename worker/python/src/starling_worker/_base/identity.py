@@ -10,7 +10,7 @@ _FORBIDDEN = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 class Identity(NamedTuple):
-    """`user` is empty after a sign-out. `info` is JSON text, or empty."""
+    """A socket's user id, which is empty after a sign-out, and its `info` as JSON text, which may be empty."""
 
     user: str
     info: str
@@ -24,7 +24,7 @@ class Declined(BaseException):
 
 
 def parse_identity(user: str | None, info: object) -> Identity:
-    """Validates the arguments, because a node ends a link that carries an invalid user."""
+    """Validates the arguments of `identify`, because a node would close the worker's link on an invalid user."""
     if user is None:
         return Identity("", "")
     if not isinstance(user, str):
@@ -34,7 +34,7 @@ def parse_identity(user: str | None, info: object) -> Identity:
     encoded = user.encode()
     if not 0 < len(encoded) <= _USER_BYTES:
         raise ValueError(f"user must have 1 to {_USER_BYTES} bytes in UTF-8, not {len(encoded)}")
-    # Decoding gives a plain `str`. A subclass could not be saved.
+    # Decode again to get a plain `str`, because a subclass of `str` could not be saved with the session.
     return Identity(encoded.decode(), "" if info is None else _encode_info(info))
 
 

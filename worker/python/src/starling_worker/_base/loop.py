@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextvars import Context
 
-# The event loop holds only weak references to its tasks.
+# Keeps the running tasks alive, because the event loop holds only weak references to them.
 _tasks: set[asyncio.Task[None]] = set()
 
 
@@ -29,7 +29,10 @@ def spawn_on(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[object, None,
 
 
 def on_loop(callback: Callable[[], object]) -> Callable[[], object]:
-    """Lets any thread run the callback on this event loop. Synchronous code often emits through a loop of its own."""
+    """Wraps `callback` so that any thread can run it on the current event loop.
+
+    This is needed because synchronous code often emits through a loop of its own.
+    """
     loop, thread = asyncio.get_running_loop(), threading.get_ident()
     return lambda: callback() if threading.get_ident() == thread else loop.call_soon_threadsafe(callback)
 
@@ -40,7 +43,7 @@ async def wait_for(future: "Future[None]", seconds: float | None = None) -> None
     waiter = loop.create_future()
     wake = on_loop(lambda: None if waiter.done() else waiter.set_result(None))
     timer = None if seconds is None else loop.call_later(seconds, wake)
-    # After a timeout or a cancellation, the loop may be closed before the future completes.
+    # Do not wake a waiter that has timed out or was cancelled, because its loop may be closed by then.
     future.add_done_callback(lambda _: waiter.done() or wake())
     try:
         await waiter

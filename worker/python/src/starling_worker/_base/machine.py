@@ -10,5 +10,5 @@ def _read_boot_id() -> str | None:
         return None
 
 
-# The same in all containers of a machine. Only Linux has one.
+# The kernel's boot id, which is the same in all containers of a machine. Only Linux has one.
 BOOT_ID = _read_boot_id()

@@ -7,7 +7,10 @@ log = logging.getLogger("starling_worker")
 
 
 class Notices:
-    """A message must not contain a client's data, because each distinct one stays in memory."""
+    """Logs recurring warnings sparingly.
+
+    A message must not contain a client's data, because each distinct message stays in memory.
+    """
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()

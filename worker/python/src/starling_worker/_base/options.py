@@ -38,7 +38,10 @@ class Address(NamedTuple):
         return False
 
     def of_peer(self, node: Mapping[str, str]) -> "Address":
-        """The address of a node that another has listed, with the scheme of this one."""
+        """The address at which to reach a `node` from the cluster's node list.
+
+        It uses this address's scheme, unless the node lists a worker port.
+        """
         if self.is_worker_port or "worker_port" in node:
             return Address.from_url(f"{WORKER_PORT_SCHEME}://{node.get('worker_port', node['admin'])}")
         scheme, url = "https://" if self.secure else "http://", node.get("url", "")
@@ -49,7 +52,7 @@ class Address(NamedTuple):
 
 
 def parse_seeds(url: str | Sequence[str] | None) -> tuple[Address, ...]:
-    """Accepts one URL, several that are separated by commas, or a list. The default is in the environment."""
+    """Parses the nodes' addresses from one URL, a comma-separated string or a list. None uses the environment."""
     # Under `starling check`, the worker links only to the check's node, whatever its options and variables are.
     url = os.environ.get("STARLING_RUN_CHECK_URL", url)
     url = (os.environ.get("STARLING_URL") or cluster_urls()) if url is None else url
@@ -82,7 +85,10 @@ def switch_option(variable: str, given: bool | None) -> bool:
 
 
 def clean_key(key: str | bytes | None, seed: Address | None = None) -> str | None:
-    """Accepts the content of a key file. The error must not show the key, as that of an HTTP library would."""
+    """Normalizes the worker's key, which may be the content of a key file.
+
+    An invalid key is rejected here, because an HTTP library's error would reveal it.
+    """
     needs_secret = seed is not None and seed.is_worker_port
     key = os.environ.get("STARLING_RUN_CHECK_KEY", key)
     if key is None:
@@ -109,7 +115,7 @@ class Options:
     http_port: int | None = field(default=None, kw_only=True)
     supervised: bool = field(default=False, kw_only=True)
     automatic: bool = field(default=False, kw_only=True)
-    """The application has not called `use_starling`."""
+    """Whether `starling start` has created the worker without the application calling `use_starling`."""
     recover: bool = field(default=False, kw_only=True)
     require_guards: bool | None = field(default=None, kw_only=True)
     recovery_window: float = field(default=120, kw_only=True)

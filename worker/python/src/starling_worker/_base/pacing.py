@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sized
 _BATCH_SECONDS = 0.01
 # A batch may take this multiple of the time that other tasks have taken since the previous batch.
 _SHARE = 9
-# The most packets that the reader handles without queueing them, and the most in a first batch.
+# The most client packets that a link's reader handles without queueing them, and the most in a first batch.
 _READER_PACKETS = 4
 _FIRST_PACKETS = 16
 # If more frames than this are queued, the next batch takes all of the excess, however long that takes.
@@ -21,7 +21,7 @@ _GROWTH_MAX = 8
 
 
 class HandlerTime:
-    """The time that the handlers of one event loop have taken while a reader had a backlog.
+    """The time that the handlers of one event loop have taken while client packets were queued.
 
     A caller schedules `begin`, starts the handlers' tasks, yields once, and calls `end`. Tasks run in that order.
     """

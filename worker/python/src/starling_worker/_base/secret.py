@@ -13,12 +13,12 @@ _SECRET_CHARS_MIN = 32
 
 
 def cluster_urls() -> list[str]:
-    """The URLs of the worker ports that `STARLING_CLUSTER` names. Each is the port after that of the mesh."""
+    """The URLs of the worker ports of the instances in `STARLING_CLUSTER`. Each is the node-to-node port plus one."""
     return [_url_of(host) for item in _items_of(os.environ.get("STARLING_CLUSTER", "")) for host in item.split()]
 
 
 def derived_key() -> str | None:
-    """The worker key of the first secret, which every instance accepts at each step of a rotation."""
+    """Derives the worker's key from the first cluster secret, which every instance accepts throughout a rotation."""
     value, file = os.environ.get("STARLING_SECRET", ""), os.environ.get("STARLING_SECRET_FILE", "")
     if value and file:
         raise ValueError("set only one of STARLING_SECRET and STARLING_SECRET_FILE")

@@ -1,6 +1,6 @@
-"""Measures how long the process is blocked, by how late the pauses between two ticks end.
+"""Measures how long the process is blocked, by how late its sleeps between two periodic ticks end.
 
-The pauses are short only while the process works, because they would cause most wake-ups of an idle one.
+The sleeps are short only while the process works, because they would cause most wake-ups of an idle process.
 """
 
 import time
@@ -10,10 +10,11 @@ from concurrent.futures import Future
 from .._link.link import TICK_SECONDS
 from .._link.requests import new_future
 
-# The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
+# The length of a short sleep. If it ends at least `_LATE_SECONDS` late, the delay counts as blocked time.
 _PROBE_SECONDS = 0.05
 _LATE_SECONDS = 0.01
-# If a pause ends this late, the process was busy. An idle timer is more exact, and a thread holds the GIL for 5 ms.
+# A sleep that ends this late shows that the process was busy. An idle process wakes sooner, whereas a computing thread
+# holds the GIL for 5 ms.
 _BUSY_SECONDS = 0.004
 
 
@@ -24,21 +25,21 @@ class BlockedTime:
         self._cpu_seconds = 0.0
         self._was_late = False
         self._work_began = 0.0
-        # The future that ends the current long pause. Only one thread can pop it from the list.
+        # Holds the future that ends the current long sleep. It is a list so that only one thread can pop the future.
         self._rest: list[Future[None]] = []
 
     def take(self) -> float:
-        """The seconds since the last call."""
+        """Returns for how many seconds the process was blocked since the last call."""
         seconds, self._seconds = self._seconds, 0.0
         return seconds
 
     def take_delayed(self) -> float:
-        """Estimates the busy seconds since the last call: each short pause that ended late, plus all lateness."""
+        """Estimates the busy seconds since the last call: each short sleep that ended late, plus all delays."""
         seconds, self._delayed_seconds = self._delayed_seconds, 0.0
         return seconds
 
     def note_work(self) -> None:
-        """Ends a long pause, because a handler is about to run."""
+        """Ends the long sleep of an idle process, so that short sleeps measure the handler that is about to run."""
         if self._rest:
             try:
                 rest = self._rest.pop()
@@ -48,7 +49,7 @@ class BlockedTime:
             rest.set_result(None)
 
     def pauses(self) -> "Iterator[tuple[float, Future[None] | None]]":
-        """The pauses that the driver must make before its next tick. One with a future also ends with that."""
+        """Yields the sleeps to make before the next periodic tick, each with an optional future that ends it early."""
         now, cpu_before, self._cpu_seconds = time.monotonic(), self._cpu_seconds, time.process_time()
         end, was_late, self._was_late = now + TICK_SECONDS, self._was_late, False
         if not was_late and self._cpu_seconds - cpu_before < _LATE_SECONDS:

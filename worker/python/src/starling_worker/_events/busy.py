@@ -20,7 +20,10 @@ class BusyTime:
         self._began: tuple[float, float] | None = None
 
     def take(self, delayed_seconds: float) -> Json:
-        """Ends a period, and returns its fields of `TIMINGS`. They are empty if the process was idle."""
+        """Ends a measuring period, and returns its times for the `TIMINGS` frame.
+
+        They are empty if the process was idle.
+        """
         now, cpu = time.monotonic(), time.thread_time() if self._has_own_thread else time.process_time()
         began, self._began = self._began, (now, cpu)
         if began is None:

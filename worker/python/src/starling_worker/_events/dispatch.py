@@ -1,7 +1,7 @@
-"""Routes each connection's frames to its job, which handles them in order and one at a time.
+"""Routes each connection's frames to its job: a task or thread that handles them in order and one at a time.
 
-One job runs per connection, so a slow handler does not delay other connections. All jobs of a connection run in its
-own context, so a context variable that one of its handlers sets never reaches another client's handlers.
+One job runs per connection, so a slow handler does not delay other connections. All jobs of a connection run in its own
+context, so a context variable that one of its handlers sets never reaches another client's handlers.
 """
 
 import math
@@ -44,19 +44,20 @@ from .restorer import Restorer
 from .shortcut import pass_event
 from .steps import SERVER_DISCONNECT, Calls, Steps
 
-# The old node's last data usually precedes a recovery elsewhere by far. A node waits 2 s for `EVICTED`.
+# After a client has reconnected elsewhere, how long to wait for its old connection's last packets, which have usually
+# arrived long before. It must stay below the 2 s that a node waits for `EVICTED`.
 _EVICTION_SECONDS = 0.75
 _TRANSPORT_CLOSE = "transport close"
 
 
 @dataclass(slots=True)
 class Job:
-    """The driver makes each call, or awaits it, in the scope's context and without the lock."""
+    """Calls into the application, which a task or thread makes in order, in `scope` and without the worker's lock."""
 
     calls: Calls
     scope: Scope = field(default_factory=Scope)
     shortcut: Callable[[], bool] | None = None
-    """The driver first calls this without the lock, and drops the job if it returns true."""
+    """A fast path that is called first, without the worker's lock. If it returns true, `calls` are skipped."""
 
 
 class _Eviction(NamedTuple):
@@ -75,12 +76,12 @@ class Dispatcher:
         self._lock = sockets.lock
         self._restorer = Restorer(server, sockets, self.steps)
         self._releaser = Releaser(server, links, sockets, self.steps)
-        # The connections for which the node can still send frames. That includes released ones until `MOVED`.
+        # The connections for which a node can still send frames. One that moves to another worker stays until `MOVED`.
         self._open: dict[Link, dict[int, Connection]] = {}
         self._evictions: dict[Connection, list[_Eviction]] = {}
 
     def busy_links(self) -> set[Link]:
-        """The links with a client that this worker serves, or whose move it awaits."""
+        """The links with a client that this worker serves, or whose move to another worker is still in progress."""
         moving = {link for link, table in self._open.items() if not all(each.unplaced for each in table.values())}
         return moving | {connection.link for connection in self._sockets.connections.values()}
 
@@ -110,8 +111,8 @@ class Dispatcher:
         elif isinstance(frame, Moved) and frame.pending:
             connection.unplaced = True
         elif isinstance(frame, Closed) and connection.snapshot:
-            # The node closed the connection before it read the release, so it has ignored the last `SAVE`. `MOVED`
-            # follows.
+            # The connection closed before its node read this worker's release of it, so the node has ignored the last
+            # `SAVE`. Store the sessions for recovery instead. `MOVED` still follows.
             for park in connection.snapshot.parks:
                 park()
         else:
@@ -124,7 +125,10 @@ class Dispatcher:
             connection.holds = self.keys.claimed_by(link, frame.conn)
 
     def evict(self, link: Link, frame: Evict) -> None:
-        """The client has reconnected on another connection. Its old one ends with `CLOSED`, or else at a later tick."""
+        """Handles a node's request to give up a session whose client has reconnected elsewhere.
+
+        The old connection ends when its node sends `CLOSED`, or else after a timeout.
+        """
         socket = self._sockets.find(frame.sid, frame.namespace)
         if socket and socket.recoverable and not socket.parked and socket.recoverable.claim < frame.claim:
             eviction = _Eviction(link, frame.request, time.monotonic() + _EVICTION_SECONDS)
@@ -148,7 +152,8 @@ class Dispatcher:
     def link_ended(self, link: Link) -> list[Job]:
         connections = list(self._open.get(link, {}).values())
         if link.failure and link.failure.code == "closed":
-            # The node is still running, and goes on with the moves.
+            # This worker closed the link, so the node is still running and completes the moves to other workers. Drop
+            # the snapshots, so that no disconnect handler runs again.
             for connection in connections:
                 connection.snapshot = None
         jobs = [job for each in connections for job in self._enqueue(each, Closed(each.conn, _TRANSPORT_CLOSE))]
@@ -193,14 +198,15 @@ class Dispatcher:
             eviction.link.send(outgoing.evicted(eviction.request))
 
     def _drain(self, connection: Connection) -> Calls:
-        # Disconnect handlers run as this handler. It identifies the sender of a broadcast, and is too old to delay a
-        # replay.
+        # Disconnect handlers run under this placeholder. It identifies the emitting socket of a broadcast, and its
+        # start is too old to delay the replay of a room's stored events.
         current_handler.set(Handler(connection.eio_sid, start=-math.inf))
         while True:
             with self._lock:
                 self._sockets.sessions.touch(connection)
                 self._sockets.sessions.save_after_handlers(connection)
-                # A release comes after all input, which includes the acks that arrive while it waits.
+                # Release the connection to another worker only when the inbox is empty, so that late acks are handled
+                # here.
                 frame = connection.inbox.popleft() if connection.inbox else None
                 if frame is None and (connection.release is None or connection.closing):
                     self._end_job(connection)

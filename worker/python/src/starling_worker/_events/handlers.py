@@ -10,10 +10,12 @@ from .._session.connection import Connection
 from .._session.endings import Endings
 from .._session.sockets import Sockets
 
-# The head start of a thread. Unlike one long wait, several short ones cannot all expire while the process is paused.
+# A handler thread starts when the connection's previous one has ended, or after this many short waits. Unlike one long
+# wait, several short ones cannot all expire while the process is paused.
 _TURNS = 5
 _TURN_SECONDS = 0.001
-# A resumed connection waits longer, for threads that a busy machine delays, until it has used up its extra turns.
+# A connection that has moved here waits up to `_RESUMED_TURNS` times per event, because a busy machine delays threads.
+# It stops doing so after `_EXTRA_TURNS` additional waits in total.
 _RESUMED_TURNS = 100
 _EXTRA_TURNS = 2000
 
@@ -47,13 +49,13 @@ class Handlers:
         await handler()
 
     def _start_thread(self, connection: Connection, call: Handler, handler: Callable[[], object]) -> Any:
-        # Tasks and greenlets start in the order of their creation. Threads that are created in a burst do not.
+        # Give the previous handler a head start, because threads, unlike tasks and greenlets, can start out of order.
         patient = connection.resumed and connection.extra_turns < _EXTRA_TURNS
         for turn in range(_RESUMED_TURNS if patient else _TURNS):
             if connection.last_handler is None or connection.last_handler.wait(_TURN_SECONDS):
                 break
             connection.extra_turns += turn >= _TURNS
-            # The earlier handler may be waiting for the lock.
+            # Take the lock once, because the previous handler may be waiting for it.
             with self._sockets.lock:
                 pass
         finished = None
@@ -72,7 +74,7 @@ class Handlers:
                 self._finish(connection, call)
 
         thread = self._start(run)
-        # The connection's job, which is the caller, reads the count only after this call.
+        # Counting after the start is safe, because the calling task or thread reads the count only after this call.
         self._count(connection)
         return thread
 

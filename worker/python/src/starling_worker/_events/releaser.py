@@ -1,4 +1,7 @@
-"""Gives up a connection so that its node can move it, and runs a real disconnect if its session ends on the way."""
+"""Releases a connection so that its node can move it to another worker.
+
+If the session ends before another worker has it, the disconnect handlers run here with the real reason.
+"""
 
 import contextlib
 import time
@@ -30,7 +33,10 @@ class Releaser:
         self._notices = Notices()
 
     def release(self, connection: Connection, frame: Release, since: float) -> Calls:
-        """Replies to `RELEASE`, or waits a moment if the connection is busy."""
+        """Handles a node's request to release a connection to another worker.
+
+        Waits a moment if the connection is busy.
+        """
         waited, timeout = time.monotonic() - since, frame.timeout_ms / 1000
         with self._lock:
             running = connection.handlers > 0 or self._steps.is_disconnecting(connection)
@@ -58,7 +64,7 @@ class Releaser:
             yield partial(end_socket, self._server, connection.eio_sid, socket.namespace, MOVE_REASON)
         with self._lock:
             flushed = self._links.flush()
-        # The next worker's output must not overtake this one's on any node.
+        # Wait until all nodes have this worker's output, so that the next worker's output cannot overtake it.
         yield partial(wait_for, flushed) if self._server.is_asyncio_based() else flushed.result
         with self._lock:
             connection.link.send(outgoing.released(connection.conn, kept=False))
@@ -67,7 +73,10 @@ class Releaser:
                 self._sockets.end_release(socket)
 
     def finish(self, connection: Connection, ended: Collection[str], reason: str) -> Calls:
-        """Runs the disconnect handlers again for the released sockets in `ended`, with their sessions and rooms."""
+        """Runs the disconnect handlers again for sockets that ended while moving to another worker.
+
+        `ended` has their namespaces. The handlers see the sessions and rooms from before the move.
+        """
         server, snapshot, connection.snapshot = self._server, connection.snapshot, None
         if snapshot is None or not ended:
             return
@@ -82,7 +91,8 @@ class Releaser:
             is_taken = partial(self._sockets.is_taken, sid, namespace)
             yield from self._steps.wait_while(is_taken)
             with self._lock:
-                # The client has recovered its session here, and that socket gets the next disconnect.
+                # Skip a socket whose client has meanwhile recovered its session here: the new socket gets its own
+                # disconnect.
                 if is_taken():
                     continue
                 server.manager.basic_enter_room(sid, namespace, None, eio_sid=connection.eio_sid)
@@ -95,7 +105,10 @@ class Releaser:
             self._steps.forget(connection)
 
     def _snapshot(self, connection: Connection) -> Snapshot:
-        """Copies the sessions, because a disconnect handler often removes their entries."""
+        """Records a connection's state before its release.
+
+        Sessions are copied, because disconnect handlers often clear them.
+        """
         environ = flask_session.copy_environ(self._server.environ.get(connection.eio_sid, {}))
         sessions = {
             name: each.copy() if type(each) is dict else each for name, each in connection.sessions.copy().items()

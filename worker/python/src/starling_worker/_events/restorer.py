@@ -1,8 +1,9 @@
-"""Creates sockets from what a node has saved: resumed ones, recovered ones, and stand-ins for a trial before a move.
+"""Creates sockets from the state that a node has saved: resumed ones, recovered ones, and stand-ins.
 
-Invariant: the connect handler decides about each of them, because a deploy may have changed who is allowed in.
+A stand-in is a temporary socket that only shows whether the connect handler would accept a client, as before a move to
+this worker. Before a recovery with other credentials, a stand-in without saved state finds the client's user.
 
-Before a recovery with other credentials, a stand-in without saved state finds the client's user.
+Invariant: the connect handler decides about each socket, because a deploy may have changed who is allowed in.
 """
 
 from collections.abc import Generator
@@ -43,7 +44,7 @@ class Restorer:
             current_stand_in.set(connection)
         additions = saved_additions(frame) if connection.unchecked else None
         is_open = yield from self._steps.open_moved(connection, additions)
-        # The socket can return to this worker before its disconnect handler has finished.
+        # Wait until the id is free, because a socket can return to this worker while its disconnect handler still runs.
         yield from self._steps.wait_while(lambda: sockets.is_taken(frame.sid, frame.namespace))
         with self._lock:
             if connection.closing:
@@ -70,7 +71,11 @@ class Restorer:
             yield from self._complete(connection, frame, returned)
 
     def verify(self, connection: Connection, frame: Verify) -> Calls:
-        """The stand-in has its own id and environ, so its handlers change neither the session nor the connection."""
+        """Finds the user of a client that wants to recover a session with other credentials.
+
+        The connect handler runs on a temporary connection with its own id and environ, so it changes neither the
+        session nor the real connection.
+        """
         steps, link, user = self._steps, connection.link, ""
         if (yield from steps.open_moved(connection)) and not connection.closing:
             trial = Connection(link, connection.conn, steps.random_id(), connection.upgraded, stand_in=True)
@@ -89,7 +94,11 @@ class Restorer:
             link.send(outgoing.verified(connection.conn, frame.namespace, frame.sid, user))
 
     def _complete(self, connection: Connection, frame: Restore, returned: bool) -> Calls:
-        """The server has deleted the socket if the connect handler has refused it."""
+        """Finishes resuming or recovering a socket after its connect handler.
+
+        `returned` is false if the handler raised an exception. If it refused the socket, the server has already deleted
+        it.
+        """
         with self._lock:
             socket = connection.sockets.get(frame.namespace)
             if connection.declined:
@@ -124,7 +133,7 @@ class Restorer:
         connection.restoring, connection.declined = None, False
 
     def _end_trial(self, trial: Connection, namespace: str, returned: bool) -> Generator[Call, None, Socket | None]:
-        """Removes the stand-in's socket, and returns it if the connect handler has accepted it."""
+        """Removes the temporary socket of a trial run of the connect handler. Returns the socket if it was accepted."""
         with self._lock:
             socket, trial.restoring = trial.sockets.get(namespace), None
         if socket is None:
@@ -145,11 +154,14 @@ class Restorer:
         self._refuse(connection, frame)
 
     def _refuse(self, connection: Connection, frame: Restore) -> None:
-        """Makes the client reconnect, or after a trial stay where it is."""
+        """Rejects a socket that cannot be restored.
+
+        Its client reconnects, or after a trial run stays on its current worker.
+        """
         if connection.stand_in:
             connection.link.send(outgoing.tried(connection.conn, frame.namespace, accepted=False))
         elif frame.recovers:
-            # The client would receive a refusal, and then not try again.
+            # Close the connection instead of refusing, because a client does not retry after a refusal.
             connection.link.send(outgoing.close(connection.conn))
         else:
             refusal = self._server.packet_class(

@@ -1,4 +1,6 @@
-"""Lets a link's reader pass an event to python-socketio, where a job would only start the handler's thread or task.
+"""A fast path by which a link's reader passes an event straight to python-socketio, which starts the handler.
+
+This saves the connection's own task or thread (its job), which would do nothing else.
 
 Invariant: the reader runs no handler and never waits for one. No earlier handler of the connection is running, and a
 job for its later frames starts after the new handler.
@@ -19,13 +21,17 @@ _LIBRARY_MODULES = ("socketio.server", "socketio.async_server")
 
 
 def pass_event(server: Any, sockets: Sockets, connection: Connection, frame: Data) -> bool:
-    """Returns false, and does nothing, if the frame needs a job. The caller does not hold the worker's lock."""
+    """Passes an event straight to python-socketio, which starts its handler.
+
+    Returns false, and does nothing, if the frame needs the connection's own task or thread. Call it without the
+    worker's lock.
+    """
     scope, text = connection.scope, frame.packet.text
     if connection.handlers or connection.closing or not text.startswith(_EVENT) or not sockets.gate.is_open(scope):
         return False
     if not _only_starts_handlers(server) or connection.eio_sid in server._binary_packet:
         return False
-    # The thread of the previous job may not have left the context yet.
+    # The thread that handled the connection's previous frames may still be in its context, which admits one thread.
     if not scope.lock.acquire(blocking=False):
         return False
     try:
@@ -38,9 +44,12 @@ def pass_event(server: Any, sockets: Sockets, connection: Connection, frame: Dat
 
 
 def _only_starts_handlers(server: Any) -> bool:
-    """A subclass or a tracing agent can replace these methods with code that waits."""
+    """Whether python-socketio only starts an event's handler, and never waits.
+
+    A subclass or a tracing agent can replace the methods below with code that waits.
+    """
     for method in (server._handle_eio_message, server._handle_event):
-        # A wrapper copies the `__module__` of its function, but has its own globals.
+        # Check the globals, because a wrapper copies the `__module__` of the function that it wraps.
         names = getattr(method.__func__, "__globals__", {}) if type(method) is MethodType else {}
         if names.get("__name__") not in _LIBRARY_MODULES:
             return False

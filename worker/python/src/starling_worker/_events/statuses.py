@@ -1,4 +1,4 @@
-"""Runs the handlers for `online` and `offline`, and reports their end to the nodes.
+"""Runs the handlers for a user's `online` and `offline` events, and reports their completion to the nodes.
 
 Invariant: the handlers for one user run one after another, and the last report for a user is repeated until a node has
 accepted it. That node sends the present status again if the handler ended late.
@@ -48,7 +48,7 @@ class _Report:
 
 
 class Statuses:
-    """The caller holds the worker's lock, except for `on`."""
+    """Runs the handlers for `online` and `offline`. The caller holds the worker's lock, except for `on`."""
 
     def __init__(self, application: Application, links: Links, lock: Lock) -> None:
         self._is_async: bool = application.server.is_asyncio_based()
@@ -56,7 +56,7 @@ class Statuses:
         self._links = links
         self._lock = lock
         self._handlers: dict[bool, list[Callable[[StatusEvent], object]]] = {True: [], False: []}
-        # The users whose job is running, each with its next event.
+        # The users for whom handlers are running, each with the next status event that is waiting, if any.
         self._next: dict[str, tuple[Link, Status] | None] = {}
         self._reports: dict[str, _Report] = {}
         self._notices = Notices()
@@ -68,7 +68,7 @@ class Statuses:
         self._handlers = other._handlers
 
     def is_busy(self) -> bool:
-        """Whether a handler is running, or a node may still accept a report."""
+        """Whether a handler is running, or a node may still accept the report that one has finished."""
         return bool(self._next or (self._reports and self._links.responsive()))
 
     def on(self, event: StatusName, handler: Handler | None) -> Handler | Callable[[Handler], Handler]:
@@ -88,7 +88,10 @@ class Statuses:
         return add if handler is None else add(handler)
 
     def receive(self, link: Link, status: Status) -> Calls | None:
-        """Returns the calls of a new job, unless the user has one."""
+        """Queues a status event.
+
+        Returns the calls that run its handlers, or None if the user's handlers already run.
+        """
         has_job = status.user in self._next
         if replaced := self._next.get(status.user):
             self._report(*replaced, succeeded=True)
@@ -98,7 +101,8 @@ class Statuses:
     def tick(self) -> None:
         due, links = time.monotonic() - _REPEAT_SECONDS, self._links.responsive()
         for report in self._reports.values():
-            # A node that receives a report twice repeats the event.
+            # Resend only after all nodes have replied, because a node that gets a completion report twice repeats the
+            # event.
             if report.sent_at <= due and not report.unanswered:
                 self._send(report, links)
 
@@ -118,7 +122,7 @@ class Statuses:
                 self._report(link, status, succeeded)
 
     def _run(self, handler: Callable[[StatusEvent], object], event: StatusEvent) -> Generator[Call, None, bool]:
-        """Returns false after an exception, which the driver logs."""
+        """Runs one handler. Returns false if it has raised an exception, which the code that makes the call logs."""
         returned = False
 
         def call() -> None:

@@ -1,7 +1,7 @@
 """The steps that pass a connection's handshake, packets and end to python-socketio.
 
-Application code never runs here. A step yields each call into the application, and the driver makes that call, or
-awaits it, without the lock.
+Application code never runs here. A step yields each call into the application, and the driver (`_asyncio` or
+`_threaded`) makes that call, or awaits it, without the worker's lock.
 """
 
 import time
@@ -44,7 +44,7 @@ MOVE_REASON = "server shutting down"
 POLL_SECONDS = 0.02
 
 _HANDLER_WAIT_SECONDS = 5
-# How long after its start the handler of a client's last event delays the disconnect, which deletes its session.
+# A disconnect deletes the session, so it waits for running handlers until this long after the newest one started.
 _HEAD_START_SECONDS = 0.25
 
 _REASONS = {
@@ -64,7 +64,7 @@ def python_reason(reason: str) -> str:
 
 @contextmanager
 def _until_declined() -> Iterator[None]:
-    """A task group wraps the exception, and `contextlib.suppress` unwraps it only from Python 3.12."""
+    """Suppresses `Declined`, also inside an exception group, which `contextlib.suppress` does only from Python 3.12."""
     try:
         yield
     except* Declined:
@@ -103,7 +103,7 @@ class Steps:
             connection.link.send(frame)
 
     def open_moved(self, connection: Connection, additions: str | None = None) -> Generator[Call, None, bool]:
-        """Completes the handshake of a connection that has moved here. Returns false if the application refuses it."""
+        """Runs the deferred handshake of a connection that has moved to this worker. Returns false if it is refused."""
         request, connection.unchecked = connection.unchecked, None
         if request and not connection.closing:
             yield from self._open(connection, request, additions)
@@ -139,7 +139,7 @@ class Steps:
         self._server.eio.sockets[connection.eio_sid] = engine_socket(self._server, connection, self._sockets)
 
     def register(self, connection: Connection, environ: dict[str, Any]) -> Call:
-        """Returns the call that gives a stand-in connection to the server."""
+        """Returns the call that registers a temporary connection with the server, as for a trial of its handlers."""
         self._add_engine_socket(connection)
         return partial(self._server._handle_eio_connect, connection.eio_sid, environ)
 
@@ -158,7 +158,8 @@ class Steps:
         else:
             yield partial(server._handle_eio_message, eio_sid, frame.packet.text)
             for attachment in frame.packet.attachments:
-                # If the server has rejected the packet, it would parse an attachment as the next packet.
+                # Pass an attachment only if the server expects it. After rejecting the packet, it would parse it as a
+                # new one.
                 if eio_sid in server._binary_packet:
                     yield partial(server._handle_eio_message, eio_sid, attachment)
         current_handler.reset(token)
@@ -169,7 +170,7 @@ class Steps:
     def connect(
         self, connection: Connection, sid: str, packet: Packet, claim: int | None
     ) -> Generator[Call, None, bool]:
-        """Runs the connect handler. Returns false after an exception. With a `claim` the socket is recoverable."""
+        """Runs the connect handler. Returns false after an exception. A `claim` number makes the socket recoverable."""
         server, frame = self._server, connection.restoring
         pid, packet = split_private_id(server.packet_class, packet, connection.link.recovers)
         is_recovered = frame is not None and frame.recovers
@@ -219,8 +220,8 @@ class Steps:
                 self._sockets.park(connection)
             on_parked()
             parked = frozenset(socket.sid for socket in connection.sockets.values() if socket.parked)
-        # A client closes its transport when the server disconnects it. The disconnect handler, which may still be
-        # running in another task, needs the session and the rooms.
+        # Wait for a disconnect handler that is still running in another task, because it needs the session and the
+        # rooms. A client closes its transport as soon as the server disconnects it.
         yield from self.wait_while(lambda: self.is_disconnecting(connection))
         if not was_closing:
             released_sids.set(parked)

@@ -1,6 +1,6 @@
 """Measures for the nodes' metrics how long the handlers run, and how long the process is busy or blocked.
 
-Only the application adds names, by registering handlers. All other events count under the empty name.
+An event name gets its own timings only if it has a handler. All other events count under the empty name.
 """
 
 import time
@@ -23,7 +23,10 @@ _REPORT_TICKS = 4
 
 
 class _Durations:
-    """The running times of one name's handlers. The counters only increase, so a report needs no lock."""
+    """A histogram of the running times of one event's handlers.
+
+    The counters only increase, so reading needs no lock.
+    """
 
     def __init__(self) -> None:
         self._buckets = [0] * (len(_BOUNDS) + 1)
@@ -35,13 +38,13 @@ class _Durations:
         self._seconds += seconds
 
     def take(self) -> Json | None:
-        """The runs since the last call, if there are any."""
+        """Returns the bucket counts and total time of the handler runs since the last call, if there were any."""
         old_buckets, old_seconds = self._reported
         if old_buckets == self._buckets:
             return None
         self._reported = buckets, seconds = self._buckets.copy(), self._seconds
         added = [new - old for new, old in zip(buckets, old_buckets, strict=True)]
-        # Tests of an application may replace the clock.
+        # Clamp the sum at zero, because an application's tests may replace the clock.
         return {"buckets": added, "micros": max(0, round((seconds - old_seconds) * 1e6))}
 
 
@@ -102,8 +105,8 @@ class Timings:
             return
         self.send_new_names()
         self._faults.send_unhandled()
-        # Prefer a link that is not carried: its node measures this worker's queueing delay, and needs the handlers'
-        # times to name the slow event.
+        # Prefer a direct link to a tunnelled one, because its node measures this worker's queueing delay, and needs the
+        # handlers' times to name the slow event.
         usable = (link for link in self._links if link.ready and not link.silent)
         link = min(usable, key=lambda link: link.home is not None, default=None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):
@@ -115,7 +118,10 @@ class Timings:
             self._send_to_all(report)
 
     def _own_name(self, event: object) -> str:
-        """An event's name, unless only a client has chosen it."""
+        """The name under which an event is timed.
+
+        It is empty if no handler has that name, so clients cannot add names.
+        """
         return event if isinstance(event, str) and (event in self._by_name or event == "connect") else ""
 
     def _record(self, event: object, args: tuple[Any, ...], start: float, result: object) -> None:

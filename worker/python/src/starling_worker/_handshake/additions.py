@@ -1,7 +1,7 @@
-"""Saves what the HTTP server and its middleware have changed in a request, for the worker to which it moves.
+"""Saves what the HTTP server and its middleware have changed in a handshake, for the client's next worker.
 
-That worker then need not run the middleware again, which could spend a one-time ticket. It has the handshake itself,
-so unchanged credentials are not saved.
+That worker then need not run the middleware again, which could spend a one-time ticket. It has the handshake itself, so
+unchanged credentials are not saved.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,7 +10,7 @@ from typing import Any
 from .._wire import state
 from .._wire.environ import AIOHTTP, SCOPE
 
-# What belongs to a server or a router, and copies of the request's target and headers.
+# The entries that are not saved: those of a server or a router, and copies of the request's target and headers.
 _SERVER_PREFIXES = ("wsgi.", "asgi.", "werkzeug.", "gunicorn.", "eventlet.", "starlette.", "fastapi", "starling.")
 _SERVER_KEYS = {AIOHTTP, "RAW_URI", "REQUEST_URI", "headers_raw", "headers", "state", "extensions", "asgi"}
 _ROUTER_KEYS = {"app", "router", "route", "endpoint"}
@@ -18,7 +18,7 @@ _MAX_BYTES = 64 << 10
 
 
 def encode(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
-    """Raises `ValueError` if something cannot be saved."""
+    """Encodes the differences between two environs. Raises `ValueError` if they cannot be saved."""
     encoded = state.encode(changes(before, after))
     if len(encoded) > _MAX_BYTES:
         raise ValueError("it is larger than 64 KiB")
@@ -26,7 +26,10 @@ def encode(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
 
 
 def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
-    """The changed entries and the removed keys of each part of an environ. Raises `ValueError` for other changes."""
+    """The changed entries and the removed keys of an environ, and of nested parts such as the ASGI scope.
+
+    Raises `ValueError` for any other kind of change.
+    """
     saved: dict[str, Any] = {}
     old_parts = _parts(before)
     for part, new in _parts(after).items():
@@ -39,7 +42,7 @@ def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, An
 
 
 def apply(encoded: str, environ: dict[str, Any], complete: Callable[[dict[str, Any]], None]) -> None:
-    """`complete` adds the server's objects, which it builds from the changed environ."""
+    """Applies the changes from `encode` to an environ. `complete` then adds the HTTP server's own objects to it."""
     saved = state.decode(encoded.encode())
 
     def change(part: str, target: Any) -> None:
@@ -70,7 +73,7 @@ def _parts(environ: Mapping[str, Any]) -> dict[str, Mapping[Any, Any]]:
     if scope := environ.get(SCOPE):
         own = {key: value for key, value in _own(scope).items() if key not in _ROUTER_KEYS}
         if isinstance(own.get("session"), dict):
-            # Starlette's subclass only tracks changes for the response.
+            # Convert the session to a plain dict. Starlette's subclass only tracks changes for the response.
             own["session"] = dict(own["session"])
         parts.update(scope=own, state=scope.get("state", {}), headers=_by_name(scope["headers"]))
     if AIOHTTP in environ:

@@ -68,7 +68,8 @@ class Application:
         if missing := [seam for seam in _SEAMS if not _has(server, seam)]:
             raise StarlingError("unsupported", f"{NEEDS_VERSION}, and this one lacks {', '.join(missing)}")
         if hasattr(server.manager, "_timestamps"):
-            # Its wrappers depend on Engine.IO's own sockets, and would fail for every client.
+            # The wrappers that `instrument()` installs depend on Engine.IO's own sockets, and would fail for every
+            # client.
             raise StarlingError("unsupported", NO_INSTRUMENT)
         if server.eio.sockets:
             raise StarlingError("unsupported", "call use_starling before the server has clients")
@@ -107,7 +108,7 @@ def _parser(packet_class: Any) -> str:
 
 
 def check_monkey_patching(async_mode: str) -> None:
-    """The links use the standard library's sockets and threads, which must cooperate with the server's greenlets."""
+    """Checks that gevent or Eventlet has patched the standard library, whose sockets and threads the worker uses."""
     if async_mode.startswith("gevent"):
         monkey = sys.modules.get("gevent.monkey")
         patched = monkey is not None and all(map(monkey.is_module_patched, ("socket", "threading", "time")))

@@ -1,6 +1,9 @@
-"""Receives replayed handshakes inside Engine.IO, after the application's middleware and Engine.IO's own checks.
+"""Intercepts, inside Engine.IO, the handshakes that the worker replays through the application's HTTP server.
 
-Invariant: a request of the application's own port gets no session from a worker, because it would miss every broadcast.
+By then they have passed the application's middleware and Engine.IO's own checks.
+
+Invariant: a client that connects to the application's port directly gets no session from a worker, because it would
+miss every broadcast.
 """
 
 import inspect
@@ -14,7 +17,8 @@ from .._wire.environ import TICKET, opens_websocket
 from .findings import has_middleware
 from .replay import ORIGIN_CHECKED, Headers, Replay
 
-# Marks the response to a replay that has arrived in another process on the same port. Its value is the ticket.
+# The response header for a replayed handshake that has reached another process on the same port. Its value is the
+# ticket: the random id of that handshake.
 SIBLING_HEADER = "starling-arrived"
 _DIRECT_CLIENT = "This server runs behind Starling. Connect to a Starling node."
 
@@ -61,7 +65,11 @@ class Arrivals:
         return await response if inspect.isawaitable(response) else response
 
     def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
-        """Replaces `eio._cors_allowed_origins`. The ticket has the mode, so that a sibling process knows it too."""
+        """Replaces `eio._cors_allowed_origins`.
+
+        The prefix of a replayed handshake's id states whether the node has checked the origin, so that another process
+        on the same port knows that too.
+        """
         ticket = environ.get(TICKET, "")
         if ticket.startswith(ORIGIN_CHECKED):
             return self.origins(environ, node_has_checked=True)
@@ -71,7 +79,11 @@ class Arrivals:
         return self.origins(environ, node_has_checked=False)
 
     def cors_headers(self, environ: dict[str, Any]) -> Any:
-        """Replaces `eio._cors_headers`, which precedes each response. After an upgrade, Tornado drops a refusal."""
+        """Replaces `eio._cors_headers`, to record that Engine.IO has decided about a replayed handshake.
+
+        Engine.IO calls it before each response. The response alone would not do, because Tornado drops a refusal after
+        an upgrade.
+        """
         if replay := self._expected.get(environ.get(TICKET, "")):
             replay.is_decided = True
             if replay.arrival and replay.request.get("own_options") and opens_websocket(replay.request):
@@ -79,7 +91,11 @@ class Arrivals:
         return self._stock_headers(environ)
 
     def origins(self, environ: dict[str, Any], node_has_checked: bool) -> Any:
-        """None stands for all. Behind a proxy that ends TLS, a page's scheme can differ from the request's."""
+        """The allowed origins, or None for all.
+
+        By default the request's host is allowed with both schemes, because behind a proxy that ends TLS a page's scheme
+        can differ from the request's.
+        """
         allowed = self._stock_origins(environ)
         if self._eio.cors_allowed_origins is not None or allowed is None:
             return allowed
@@ -87,7 +103,10 @@ class Arrivals:
         return None if node_has_checked else [*allowed, *own]
 
     def cookie(self, sid: str) -> Headers:
-        """The cookie of Engine.IO's option, with the id that the application knows, which opens no session."""
+        """The `Set-Cookie` header for Engine.IO's `cookie` option.
+
+        It has the id that the application knows, which a client cannot use to open a session.
+        """
         if not (option := self._eio.cookie):
             return []
         attributes = option if isinstance(option, dict) else {"name": option, "path": "/", "SameSite": "Lax"}

@@ -1,10 +1,10 @@
-"""Describes what the application's middleware has made of a handshake.
+"""Computes digests of what the application's middleware has added to a handshake.
 
-A session moves to another instance only if both have the same findings, so that a signed-in user does not become a
+A session moves to another instance only if the digests are equal on both, so that a signed-in user does not become a
 guest there.
 
-Invariants: no property of the application's objects is evaluated; what cannot be compared gets a digest that equals
-no other.
+Invariants: no property of the application's objects is evaluated; what cannot be compared gets a digest that equals no
+other.
 """
 
 import hashlib
@@ -20,22 +20,24 @@ from uuid import UUID
 from .._wire.environ import AIOHTTP
 from . import additions
 
-# The levels down to which objects of a class are read. They lead to pools and caches.
+# How many levels deep class instances are still read for a request's digest. The limit is low because such objects
+# refer to pools and caches.
 _CLASS_DEPTH = 2
 _PLAIN_DEPTH = 8
-# For each property of the request.
+# The most nested values that are read for one property of the request. A larger property never compares as equal.
 _MAX_VALUES = 10_000
-# With more, only the digest of all is sent, because the handshake must fit into one frame between nodes.
+# The most request properties that get a digest each. With more, only the overall digest is sent, because the handshake
+# must fit into one frame between nodes.
 _MAX_PROPERTIES = 100
 _MAX_NAME_LENGTH = 100
-# 128 bits in hexadecimal.
+# The length of one property's digest in hexadecimal digits: 128 bits.
 _PROPERTY_DIGEST_LENGTH = 32
-# The other parts of an environ give their own name to their properties.
+# The prefix of a property's name, by the part of the environ that has it. Any other part uses its own name and a dot.
 _PREFIXES = {"environ": "", AIOHTTP: "request."}
 _SCALARS = (type(None), bool, int, float, str, bytes, Decimal, UUID)
-# These describe the process's own server, or its connection to the worker.
+# The entries that the digest skips, because they describe this process's HTTP server or the worker's connection to it.
 _OF_PROCESS = {"SERVER_NAME", "SERVER_PORT", "SERVER_SOFTWARE", "REMOTE_PORT", "server"}
-# A request passes through these without a check of its credentials.
+# The modules through which a request passes without a check of its credentials.
 _PASSING = (
     *("engineio.", "socketio.", "flask_socketio.", "flask.app.", "werkzeug.debug.", "werkzeug.middleware.proxy_fix."),
     *("starlette.applications.", "starlette.routing.", "starlette._exception_handler."),
@@ -43,7 +45,8 @@ _PASSING = (
     *("fastapi.applications.", "fastapi.routing.", "fastapi.middleware.", "aiohttp.web_app.", "aiohttp_cors."),
     "starling_worker.",
 )
-# Tornado is missing, because a handler's `prepare` has returned when Engine.IO gets the request.
+# The modules of HTTP servers, at which the search of the call stack for middleware ends. Tornado is not listed, because
+# a handler's `prepare` check has already left the stack when Engine.IO gets the request.
 _SERVERS = (
     *("uvicorn.", "gunicorn.", "werkzeug.serving.", "aiohttp.web_protocol."),
     *("gevent.pywsgi.", "geventwebsocket.", "eventlet.wsgi."),
@@ -53,9 +56,9 @@ _SERVERS = (
 class Findings(NamedTuple):
     digest: str = ""
     guarded: bool = False
-    """Whether a guard has seen the request."""
+    """Whether code of the application that can refuse a handshake, such as middleware, has seen the request."""
     once: bool = False
-    """Whether one has seen it that a stock server runs only once for a session."""
+    """Whether a check of the request would run only once per session without Starling, as a connect handler does."""
     properties: dict[str, str] | None = None
     """A digest for each property of the request. Together they cover all that `digest` does."""
 
@@ -76,7 +79,7 @@ def has_connect_handler(eio: Any) -> bool:
 
 
 def of_changes(before: Mapping[str, Any], after: Mapping[str, Any], variables: Mapping[str, object]) -> Findings:
-    """Covers the changes to an environ, and the context variables that middleware has set."""
+    """Computes the digests of what middleware has changed in an environ and in the context variables."""
     try:
         parts = additions.changes(before, after)
     except (ValueError, RuntimeError):
@@ -88,7 +91,7 @@ def of_changes(before: Mapping[str, Any], after: Mapping[str, Any], variables: M
         changes[part] = [{str(key): outline for key, outline in outlines.items()}, removed]
         entries += [(_name(part, key), outline) for key, outline in outlines.items()]
         entries += [(_name(part, key), None) for key in removed]
-    # Tracing agents keep their spans in context variables.
+    # Do not read class instances in context variables, because tracing agents keep their per-request spans there.
     context = {name: _outline(value, _CLASS_DEPTH + 1) for name, value in variables.items()}
     entries += [(_name("context", name), outline) for name, outline in context.items()]
     return Findings(_digest([changes, context]), properties=_digests(entries))
@@ -111,12 +114,15 @@ def _name(part: str, key: object) -> str:
 
 
 def _digests(entries: list[tuple[str, object]]) -> dict[str, str] | None:
-    """Properties whose names are shortened to the same one share a digest."""
+    """Computes a digest for each property, or None if there are too many.
+
+    Names equal after truncation share a digest.
+    """
     if len(entries) > _MAX_PROPERTIES:
         return None
     digests: dict[str, str] = {}
     for entry in entries:
-        # A node refuses JSON with a surrogate.
+        # Replace lone surrogates, because a node refuses JSON that contains one.
         name = entry[0][:_MAX_NAME_LENGTH].encode(errors="replace").decode()
         digests[name] = _digest([digests.get(name), entry])[:_PROPERTY_DIGEST_LENGTH]
     return digests
@@ -130,7 +136,7 @@ def _outline(value: object, depth: int) -> object:
 
 
 class _Outline:
-    """Turns values into JSON that has nothing which differs between two processes for the same user."""
+    """Reduces a value to JSON without the parts that differ between two processes for the same user."""
 
     def __init__(self) -> None:
         self._values = 0
@@ -155,7 +161,10 @@ class _Outline:
 
 
 def _attributes(value: object) -> dict[str, object]:
-    """`vars` would make a lazy proxy load its target. A function or a class has no result of a guard."""
+    """Reads an object's attributes without `vars`, which would make a lazy proxy load its target.
+
+    Callables are skipped, because they hold no result of a middleware.
+    """
     try:
         attributes: dict[str, object] = {} if callable(value) else object.__getattribute__(value, "__dict__")
     except AttributeError:

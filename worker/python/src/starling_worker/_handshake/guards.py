@@ -28,14 +28,14 @@ _Result = TypeVar("_Result")
 _Step = Generator[Callable[[], object], None, _Result]
 
 _POLL_SECONDS = 0.02
-# Each replay has two file descriptors.
+# The most handshakes that are replayed through the HTTP server at once. Each uses two file descriptors.
 _MAX_REPLAYS = 256
 _UNAVAILABLE = Response.text(503, "the application's HTTP server did not reply")
-# The node forwards the request as a page.
+# The response that makes the node forward the request to the application as an ordinary HTTP request.
 _MISDIRECTED = Response.text(421, "")
-# The node closes the connection without a response.
+# The response that makes the node close the client's connection without replying.
 _CLOSED = Response(444, [])
-# What a server replies at a path where it has something other than this Socket.IO server.
+# The statuses with which an HTTP server replies at a path that does not lead to this Socket.IO server.
 _ELSEWHERE = (101, 200, 404)
 _CORS_HEADERS = ("access-control-", "vary")
 _TRANSPORT_HEADERS = ("content-type", "date", "sec-websocket-", SIBLING_HEADER)
@@ -46,12 +46,15 @@ class Accepted:
     environ: dict[str, Any]
     headers: Headers = field(default_factory=list)
     additions: str | None = None
-    """What the next worker applies in place of running the middleware."""
+    """The middleware's saved changes to the request. If the client moves, its next worker applies them instead."""
     findings: Findings = field(default_factory=Findings)
 
 
 class Guards:
-    """Its steps yield calls, as those of `Steps` do, and run without the worker's lock."""
+    """Runs the application's checks on handshakes.
+
+    The methods yield each call into the application for the caller to make, and run without the worker's lock.
+    """
 
     def __init__(self, application: Application, options: Options, site: Site) -> None:
         self.arrivals = Arrivals(application.server.eio, lambda: site.awaits_address)
@@ -63,9 +66,14 @@ class Guards:
         self._notices = Notices()
 
     def check(self, connection: Connection, request: Json, additions: str | None) -> _Step[Accepted | Response]:
-        """`additions` come from the worker whose middleware has admitted this connection."""
+        """Decides about a handshake.
+
+        For a connection that has moved here, `additions` can hold the saved changes of the previous worker's
+        middleware, which then does not run again.
+        """
         while self._site.may_get_server() or len(self.arrivals) >= _MAX_REPLAYS:
-            # A connection that ends during a move can still have events for the application.
+            # Give up on an ended connection, unless it is moving here: it may then still have events for the
+            # application.
             if connection.ended and not request.get("resumed"):
                 return _UNAVAILABLE
             yield partial(self._server.sleep, _POLL_SECONDS)
@@ -105,13 +113,14 @@ class Guards:
         if self._has_arrived:
             return refusal
         is_mounted = self._site.is_mounted()
-        # Behind separate nodes, a server without a route may be an unrelated one, such as for a health check.
+        # The refusal is final if the request went to the right server. Without `starling start`, a server with no route
+        # to Socket.IO may be an unrelated one, such as for a health check.
         if is_mounted and (self._options.supervised or isinstance(to, int) or to.route):
             if response.status == 404 and not self._options.supervised:
                 self._notices.count("The HTTP server replies 404 to a handshake: pass the full path to use_starling")
             return refusal
         if opens_websocket(request) and response.status in (403, 500):
-            # ASGI has no 404 for a WebSocket.
+            # Repeat the request as plain HTTP to learn the real status, because ASGI has no 404 for a WebSocket.
             plain = yield from self._replay(connection, request, to, upgrades=False)
             response = plain.response if plain.response and not _has_arrived(plain) else response
         if response.status in ((404,) if is_mounted else _ELSEWHERE):
@@ -127,7 +136,11 @@ class Guards:
         return replay
 
     def _url(self, request: Json) -> str:
-        """A node can have another path than the application, and can translate for clients of Engine.IO 3."""
+        """The handshake's URL as the application expects it.
+
+        It has the application's path, which can differ from the node's, and `EIO=4`, because the node translates for
+        clients of Engine.IO 3.
+        """
         path, _, query = request["url"].partition("?")
         if self._site.path and not request.get("other_path"):
             own, path = f"/{self._site.path.strip('/')}/".replace("//", "/"), path.removesuffix("/") + "/"
@@ -138,7 +151,7 @@ class Guards:
         request = replay.request
         headers = _without(response.headers, _TRANSPORT_HEADERS + (() if request.get("cors") else _CORS_HEADERS))
         if request.get("own_options") and opens_websocket(request) and not self._server.is_asyncio_based():
-            # A WSGI server's reply to an upgrade does not pass through `start_response`.
+            # Send no headers, because a WSGI server's reply to an upgrade would not pass through `start_response`.
             headers = []
         if replay.arrival is None:
             self._notices.once(
@@ -183,7 +196,7 @@ class Guards:
     def _unchecked(
         self, connection: Connection, request: Json, cause: str, refusal: Response
     ) -> _Step[Accepted | Response]:
-        """Refuses a handshake that the application's HTTP server has not passed on, unless guards are optional."""
+        """Refuses a handshake that the HTTP server has not passed to Engine.IO, unless `require_guards` is false."""
         if self._options.require_guards is None:
             self._notices.count(f"A client is refused, because {cause}")
             return refusal
@@ -192,7 +205,10 @@ class Guards:
     def _without_middleware(
         self, connection: Connection, request: Json, cause: str | None, refusal: Response
     ) -> _Step[Accepted | Response]:
-        """Without a `cause` the process has no HTTP server, which `Site` reports."""
+        """Decides about a handshake that cannot pass through the HTTP middleware.
+
+        `cause` is the reason for the log, or None if the process has no HTTP server, which `Site` logs.
+        """
         if request.get("other_path") and not request.get("resumed"):
             return _MISDIRECTED
         if self._site.requires_guards:
@@ -210,7 +226,10 @@ class Guards:
         return (yield from _call(accept))
 
     def _check_options(self, environ: dict[str, Any], request: Json, node_has_checked: bool) -> Response | None:
-        """Engine.IO's checks, for a request that does not pass through it."""
+        """Applies Engine.IO's origin and transport checks to a request that bypasses Engine.IO.
+
+        Returns the refusal, if any.
+        """
         eio, origin = self._server.eio, environ.get("HTTP_ORIGIN")
         if origin and eio.cors_allowed_origins != []:
             allowed = self.arrivals.origins(environ, node_has_checked)
@@ -223,7 +242,7 @@ class Guards:
 
 
 def _call(decide: Callable[[], Accepted | Response]) -> _Step[Accepted | Response]:
-    """Lets the driver make a call that can run application code. An exception refuses the client."""
+    """Yields `decide` for the caller to run, because it can run application code. An exception refuses the client."""
     verdicts: list[Accepted | Response] = [Response.text(400, '"Bad Request"')]
     yield lambda: verdicts.append(decide())
     return verdicts[-1]
@@ -240,7 +259,7 @@ def _enter(context: Context) -> dict[str, object]:
     added = [each for each, value in context.items() if each not in ours or ours[each] is not value]
     for variable in added:
         variable.set(context[variable])
-    # The module `decimal` sets its variable at its first use.
+    # Leave out the context variable of `decimal`, which that module sets itself at its first use.
     return {each.name: context[each] for each in added if type(context[each]).__module__ != "decimal"}
 
 

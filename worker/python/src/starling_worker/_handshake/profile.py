@@ -1,4 +1,7 @@
-"""Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
+"""Describes the application to the nodes.
+
+They use this to send no clients to a process that only emits, and to refuse a server with another path.
+"""
 
 import signal
 import sys
@@ -17,9 +20,10 @@ from .._wire.fields import Json
 from .application import Application
 from .site import Role, Site
 
-# An application may add handlers, and mount the server on a path, a little after it has linked.
+# How long after it begins to serve an application may still be adding handlers, or mounting the server on a path.
 _SETUP_SECONDS = 1
-# Python's servers compress every message. A node compresses each on its own, which gains little for a shorter one.
+# The smallest WebSocket message that the node compresses. Python's servers compress all, but a node compresses each
+# message separately, which gains little for a shorter one.
 _COMPRESSED_BYTES = 256
 _MAX_KEEP_ALIVE_SECONDS = 24 * 3600
 _NO_CLIENTS = (
@@ -73,12 +77,16 @@ class Profiler:
         return profile | ({"http_port": site.http_port} if site.http_port else {})
 
     def settings(self) -> Json:
-        """The settings for the supervisor's node. It uses `origins` only while handshakes bypass the HTTP server."""
+        """The application's settings for the node of `starling start` to adopt.
+
+        The node uses `origins` only while handshakes bypass the HTTP server.
+        """
         eio = self._server.eio
         origins = eio.cors_allowed_origins
-        # The worker applies a function itself. An empty list turns Engine.IO's check off.
+        # The node allows all origins if the option is a function, which the worker applies itself, or an empty list,
+        # which turns Engine.IO's check off.
         origins = [] if origins is None else ["*"] if callable(origins) or origins == [] else as_list(origins)
-        # The application refuses a handshake on another transport itself, but it does not see an upgrade.
+        # The node needs the transports only to refuse upgrades, which the application never sees.
         transports = {} if "websocket" in eio.transports else {"transports": list(eio.transports)}
         return {
             **transports,
@@ -109,7 +117,7 @@ class Profiler:
         self._sent[link] = profile
 
     def note_settings(self, node: Json) -> None:
-        # The supervisor reports the settings that its node does not adopt.
+        # Under `starling start`, the supervisor warns about the settings that its node does not adopt.
         if self._is_supervised:
             return
         self._node_path = node.get("path")
@@ -121,19 +129,23 @@ class Profiler:
         self._guarded |= bool(cluster.get("guarded"))
 
     def note_closing(self, links: Iterable[Link]) -> None:
-        """Reports that the worker is closing, so that a node in shutdown closes its port and sends no more pages."""
+        """Reports that the worker is closing, so that a node in shutdown closes its port to new HTTP requests."""
         self._is_closing = True
         if self._handles_signal:
             self._send(self.profile(), links)
 
     def send_changes(self, links: Iterable[Link]) -> None:
-        """Called when the worker begins to serve, and at every later tick."""
+        """Sends the nodes the application's description if it has changed.
+
+        Called when serving begins, and at every tick.
+        """
         self._serving_since = self._serving_since or time.monotonic()
         if not self._is_set_up and time.monotonic() > self._serving_since + _SETUP_SECONDS:
             self._is_set_up = True
             self._site.search_mounts()
             self._compare_paths()
-            # Without any web framework, python-socketio still selects one of these modes.
+            # Also require the framework to be imported, because python-socketio selects these modes even if it is not
+            # used.
             is_hidden = self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}
             if is_hidden and self._site.path is None and not self._is_supervised:
                 self._notices.once(_UNKNOWN_PATH)

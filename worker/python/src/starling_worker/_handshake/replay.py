@@ -23,15 +23,15 @@ from .._wire.fields import Json
 
 Headers = list[tuple[str, str]]
 
-# Begins the ticket of a handshake whose origin the node has checked.
+# The prefix of a replayed handshake's random id (its ticket) if the node has already checked the origin.
 ORIGIN_CHECKED = "node"
 
 _TIMEOUT_SECONDS = 30
 _POLL_SECONDS = 0.01
 _MAX_BYTES = 64 << 10
-# A replay has no body.
+# The headers that are dropped, because a replayed handshake has no body.
 _BODY_HEADERS = {"content-length", "transfer-encoding", "expect"}
-# Servers trust these from a local proxy.
+# The headers that HTTP servers trust if they come from a local proxy.
 _TRUSTED_HEADERS = {"script_name", "path_info", "remote_user"}
 _PROXY_PREFIXES = ("x-forwarded-", "x-real-ip")
 _HOP_HEADERS = {"connection", "keep-alive", "upgrade", "content-length", "transfer-encoding", "content-encoding"}
@@ -51,7 +51,10 @@ class Response:
 
 
 class Replay:
-    """One request, to a server of this process or to a local port. `upgrades` is false for plain HTTP only."""
+    """One handshake request that is replayed to an HTTP server of this process, or to a local port.
+
+    If `upgrades` is false, a WebSocket handshake is sent as plain HTTP.
+    """
 
     def __init__(self, request: Json, url: str, sid: str, to: HttpServer | int, upgrades: bool) -> None:
         self.request = request
@@ -73,7 +76,7 @@ class Replay:
 
     @property
     def is_unchanged(self) -> bool:
-        """Whether the server gets the caller's own headers and address, and so decides as a stock server does."""
+        """Whether the HTTP server gets the client's own headers and address, as it would without Starling."""
         return self._peer.local is not None and not isinstance(self._to, int)
 
     def run(self) -> None:
@@ -110,7 +113,10 @@ class Replay:
             self.error = error
 
     def _open(self) -> socket.socket:
-        """A pair of sockets reaches this very process, also if several share the server's port."""
+        """Opens the socket for the request.
+
+        A server of this process gets one end of a socket pair, because its port may be shared with other processes.
+        """
         if isinstance(self._to, int):
             return socket.socket()
         ours, theirs = socket.socketpair()
@@ -135,14 +141,18 @@ class Replay:
             replaced["connection"] = given.get("connection", "Upgrade") if self._upgrades else "close"
             if "sec-websocket-key" not in given:
                 replaced["sec-websocket-key"] = base64.b64encode(secrets.token_bytes(16)).decode()
-        # Some servers refuse a repeated host.
+        # Keep repeated `Host` headers, so that a server that refuses them still does.
         repeated_hosts = [header for header in headers if header[0] == "host"][1:]
         headers = [*replaced.items(), *repeated_hosts, *(header for header in headers if header[0] not in replaced)]
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers)
         return f"{self.request['method']} {self._url} HTTP/1.1\r\n".encode() + lines.encode("latin-1") + b"\r\n"
 
     def _next_wait(self, deadline: float) -> float:
-        """Returns 0 at the end. Tornado and gevent-websocket reply 101 before they call the application."""
+        """How many seconds to wait for more of the response, or 0 if it is final.
+
+        A 101 is not final until Engine.IO has decided, because Tornado and gevent-websocket send it before they call
+        the application.
+        """
         if self.response and (self.response.status != 101 or self.is_decided or self._has_ended):
             return 0
         if (left := deadline - time.monotonic()) <= 0:
@@ -163,7 +173,11 @@ class Replay:
 
 
 def _is_passed(name: str) -> bool:
-    """In an environ, a name with an underscore cannot be told from the one with a hyphen."""
+    """Whether a client's header is passed to the HTTP server.
+
+    This package's own headers are dropped, also if spelled with underscores, because both spellings have the same name
+    in an environ.
+    """
     name = name.lower()
     return name not in _BODY_HEADERS and not name.replace("_", "-").startswith(("starling-peer", TICKET_HEADER))
 
@@ -173,7 +187,10 @@ def _is_proxy_header(name: str) -> bool:
 
 
 def _parse_acceptance(head: bytes, body: bytes) -> Response | None:
-    """Reads Engine.IO's usual reply far faster than `http.client` does. Returns None for any other."""
+    """Parses Engine.IO's usual 200 response, far faster than `http.client` does.
+
+    Returns None for any other response.
+    """
     status, *lines = head.decode("latin-1").split("\r\n")
     fields = [field for line in lines if (field := _FIELD.fullmatch(line))]
     if not status.startswith("HTTP/1.1 200 ") or len(fields) < len(lines) or body not in _OK_BODIES:
@@ -182,7 +199,7 @@ def _parse_acceptance(head: bytes, body: bytes) -> Response | None:
 
 
 def _parse(received: bytes, is_last: bool) -> Response | None:
-    """Returns None while more of the body may follow."""
+    """Parses an HTTP response. Returns None while more of its body may follow."""
     response = http.client.HTTPResponse(cast(Any, SimpleNamespace(makefile=lambda _: io.BytesIO(received))))
     response.begin()
     is_complete = response.length is not None or response.chunked

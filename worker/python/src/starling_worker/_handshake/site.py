@@ -17,7 +17,7 @@ from .._http.mounts import Mounts
 from .._launch import records
 from .application import Application
 
-# After `use_starling` a script may still mount its server, and then start an HTTP server.
+# How long handshakes wait after `use_starling` for a script to mount its server, and then to start an HTTP server.
 _MOUNT_SECONDS = 0.1
 _LISTEN_SECONDS = 3
 _WARN_SECONDS = 5
@@ -27,11 +27,14 @@ class Role(Enum):
     STARTING = auto()
     SERVING = auto()
     JOB = auto()
-    """The process can emit, and gets no clients or pages."""
+    """The process only emits: it gets no clients and no HTTP requests."""
 
 
 class Site:
-    """Only the driver's ticks call `update`, which performs I/O, and they do not hold the worker's lock."""
+    """Tracks this process's HTTP server.
+
+    `update` performs I/O, so only the periodic tick calls it, without the lock.
+    """
 
     def __init__(self, application: Application, options: Options) -> None:
         self._application = application
@@ -57,7 +60,10 @@ class Site:
 
     @property
     def path(self) -> str | None:
-        """A detected path lacks the prefix under which a framework has mounted the wrapper."""
+        """The path of the Socket.IO server.
+
+        If it was detected and not configured, it lacks a framework's mount prefix.
+        """
         return self._application.path or self._mounts.path
 
     @property
@@ -66,7 +72,7 @@ class Site:
 
     @property
     def has_peer(self) -> bool:
-        """Whether the server of the pages applies the header with the visitor's address."""
+        """Whether the HTTP server takes the client's address from the header that the node adds to requests."""
         return self._has_peer
 
     @property
@@ -91,7 +97,7 @@ class Site:
             self._mark_descendants()
 
     def stop(self) -> None:
-        """Leaves the application to the children, such as those of a reloader."""
+        """Stops tracking the HTTP server, and lets child processes, such as a reloader's, serve the application."""
         self._has_stopped = True
         self._finder.stop()
         if os.environ.get(ports.OWNER) == str(os.getpid()):
@@ -105,11 +111,11 @@ class Site:
         self._since = time.monotonic()
 
     def note_waiting(self) -> None:
-        """The application has called `wait`, so it is not about to start an HTTP server."""
+        """Records that the application has called `wait`, and so is not about to start an HTTP server."""
         self._is_waiting = True
 
     def follow(self, http_port: int) -> None:
-        """The HTTP server has listened on this port since before the application has mounted Socket.IO."""
+        """Adopts the HTTP server on this port, which began to listen before the application mounted Socket.IO."""
         self._http_port = http_port
         self._finder.follow(http_port)
 
@@ -150,9 +156,10 @@ class Site:
             return
         port = self._options.http_port
         self._has_peer = self._has_peer or self._finder.pages_have_peer()
-        # Under `starling start`, a supported server gets the private port a moment before it runs there.
+        # Check whether an unsupported HTTP server listens on `http_port`. Skip that under `starling start`, where a
+        # supported server gets the port a moment before it runs there.
         if port and not (self._needs_pages or self._has_peer or self._has_port or self._finder.is_starting()):
-            # A supported server can begin to listen on another thread during these checks.
+            # Check again afterwards, because a supported server can begin to listen on another thread meanwhile.
             is_own = ports.is_in_this_process(port) and ports.is_open(port)
             self._has_port = is_own and not (self._finder.is_starting() or self._finder.pages_have_peer())
         destination = self.destination()
@@ -165,12 +172,19 @@ class Site:
             self._report_guards(destination)
 
     def _mark_descendants(self) -> None:
-        """A process with only an unrelated HTTP server may start workers that have none."""
+        """Sets the variable by which child processes recognize that this process serves the application.
+
+        A process with only an unrelated HTTP server does not, because it may start workers that have none.
+        """
         if self._needs_pages or self.is_mounted():
             os.environ[ports.OWNER] = str(os.getpid())
 
     def _serves_as_descendant(self) -> bool:
-        """A forked child has copies of its parent's server and port, which lead to the parent's Socket.IO server."""
+        """Whether this descendant of the application's process serves the application on its own HTTP server.
+
+        A forked child's copies of its parent's server and port do not count: they lead to the parent's Socket.IO
+        server.
+        """
         found = self._finder.best()
         if found and found.route and (self._finder.has_pages(found) or not self._needs_pages):
             return True

@@ -18,7 +18,7 @@ from .._launch import records
 
 _WRAPPERS = (engineio.ASGIApp, engineio.WSGIApp)
 _SERVERS = (socketio.Server, socketio.AsyncServer)
-# Through these, everything in a process refers to everything else.
+# The types that the search of the heap does not enter, because through them everything refers to everything else.
 _HUBS = (ModuleType, CodeType, FrameType, logging.Logger, threading.Thread, asyncio.AbstractEventLoop, asyncio.Future)
 _MAX_OBJECTS = 200_000
 _MAX_REFERENCES = 10_000
@@ -28,12 +28,12 @@ _LIBRARY_FOLDERS = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "platlib"
 
 
 class Mounts:
-    """The result of one search of the heap."""
+    """Whether, and at which path, one search of the heap has found the Socket.IO server mounted."""
 
     def __init__(self, server: Any) -> None:
         paths = list(_paths(server))
         self.exist = bool(paths)
-        # The root does not count: a framework that mounts a wrapper under a prefix removes that prefix.
+        # Ignore the root path, because a framework that mounts the server's app under a prefix removes that prefix.
         self.path = min((path for path in paths if path and path.strip("/")), default=None)
 
 
@@ -67,7 +67,7 @@ def _is_mount(item: Any, references: list[Any], server: Any) -> bool:
         return is_entry and _holds([item.__self__], server, depth)
     if type(item) is FunctionType:
         return _passes_requests(item) and _holds(references, server, 0 if _is_of_library(item) else 1)
-    # An object of the application whose `__call__` has `self.sio.handle_request(...)`.
+    # Also match an application object whose `__call__` contains `self.sio.handle_request(...)`.
     return callable(item) and any(map(_passes_requests, _entry_points(type(item)))) and _holds([item], server, 1)
 
 
@@ -80,14 +80,17 @@ def _passes_requests(function: object) -> bool:
 
 
 def _holds(items: list[Any], server: Any, depth: int = _WRAPPER_DEPTH) -> bool:
-    """Whether one of the items is the server, or an object around it."""
+    """Whether one of the items is the server, or refers to it through at most `depth` levels of attributes."""
     if any(each is server or each is server.eio for each in items):
         return True
     return depth > 0 and any(_holds(_attributes(each), server, depth - 1) for each in items)
 
 
 def _attributes(item: object) -> list[Any]:
-    """The values in an object of a Python class. A library's mount or server is no wrapper of another one."""
+    """The attribute values of an object that may wrap a server.
+
+    Built-in types and the libraries' own servers and apps yield none.
+    """
     if type(item).__module__ == "builtins" or issubclass(type(item), (type, *_HUBS, *_SERVERS, *_WRAPPERS)):
         return []
     parts = (list(each.values()) if type(each) is dict else [each] for each in gc.get_referents(item))
@@ -95,7 +98,10 @@ def _attributes(item: object) -> list[Any]:
 
 
 def _entry_points(kind: type) -> list[Any]:
-    """The methods of a class that a request can reach. A route of Tornado has a class in place of a function."""
+    """The methods of a class that a request can reach.
+
+    This is needed because a Tornado route has a class, not a function.
+    """
     names, found = ["__call__", "post"], []
     for name in names:
         for member in (vars(base)[name] for base in kind.__mro__ if name in vars(base)):
@@ -110,17 +116,21 @@ def _is_of_library(function: FunctionType) -> bool:
 
 
 def _references(item: Any) -> list[Any]:
-    """Runs no application code. An application that only emits through a server does not lead to its mount."""
+    """The objects that the search for a mount follows from `item`, found without running application code.
+
+    The search stops at Socket.IO servers, so that an application that only emits through one does not count as mounting
+    it.
+    """
     kind = type(item)
     if issubclass(kind, (*_HUBS, *_SERVERS, getattr(sys.modules.get("flask_socketio"), "SocketIO", ()))):
         return []
     if str(kind.__module__).startswith("starling_worker."):
-        # A worker refers to every HTTP server of the process. Only its ASGI middleware is part of a route.
+        # Of this package's objects, follow only the ASGI middleware's `app`: a worker refers to every HTTP server.
         return [getattr(item, "app", None)]
     if kind is FunctionType:
         named = [item.__globals__.get(name) for name in item.__code__.co_names]
         if not _is_of_library(item):
-            # The function may import a module when it runs.
+            # Also follow the modules that the function names, because it may import them when it runs.
             words = (*item.__code__.co_names, *item.__code__.co_consts)
             named += [sys.modules.get(word) for word in words if type(word) is str]
         modules = [vars(each) for each in named if type(each) is ModuleType]
@@ -134,7 +144,7 @@ def _references(item: Any) -> list[Any]:
 def _paths(server: Any) -> Iterator[str | None]:
     aiohttp_route = getattr(sys.modules.get("aiohttp.web"), "ResourceRoute", ())
     for item in gc.get_objects() + records.front:
-        # `isinstance` would make lazy proxies load their targets.
+        # Avoid `isinstance`, which would make lazy proxies load their targets.
         if issubclass(type(item), _WRAPPERS):
             if _holds(_served_by(item), server):
                 yield vars(item).get("engineio_path")

@@ -12,7 +12,8 @@ import secrets
 from typing import Any, NamedTuple
 
 HEADER = "starling-peer"
-# The processes of one command can share a port, so under `starling start` they derive the same token.
+# Authenticates the header that has the client's address. Under `starling start` all processes of the application derive
+# the same token, because they can share a port.
 TOKEN = hashlib.sha256((os.environ.get("STARLING_RUN") or secrets.token_hex()).encode()).hexdigest()[:32]
 
 

@@ -1,4 +1,4 @@
-"""The port of the application's pages."""
+"""The port on which the application serves ordinary HTTP requests."""
 
 import _socket
 import contextlib

@@ -37,7 +37,7 @@ _LAUNCH_HOOKS = {
 
 def install() -> None:
     settings = os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
-    # Only `starling start` of 0.7.0 or later has this setting.
+    # Refuse a supervisor that is too old: only `starling start` of 0.7.0 or later passes the setting `placement`.
     if os.environ.get("STARLING_RUN") and "placement" not in settings:
         _after_import({"socketio": "control.refuse_supervisor"})
     elif ports.has_private():

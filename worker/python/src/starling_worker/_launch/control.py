@@ -54,7 +54,7 @@ class Claim:
 
 
 def needs_worker() -> bool:
-    """Whether the supervisor refuses a stock server, because of a flag or a cluster."""
+    """Whether a flag or a cluster requires a worker, so that the server may not run without Starling."""
     return "needs_worker" in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
 
 
@@ -75,18 +75,24 @@ def is_declared_local(path: str) -> bool:
 
 
 def report_variables() -> None:
-    """Reports the `STARLING_` variables that the process has loaded itself. Exits if the node needs one of them."""
+    """Reports the `STARLING_` variables that the process has loaded itself.
+
+    Exits if one is a setting that the node lacks.
+    """
     if names := variables.loaded():
         exit_if_refused(_request({"variables": names}))
 
 
 def report_further_server(path: str) -> None:
-    """Reports a Socket.IO server that stays a stock server, for `starling status`."""
+    """Reports an additional Socket.IO server that runs without Starling, so that `starling status` can show it."""
     _request({"further_server": path})
 
 
 def object_to(reason: str) -> None:
-    """Reports why the process would give wrong results. Exits, unless that would interrupt a running service."""
+    """Reports to the supervisor why this process would give wrong results.
+
+    Exits, unless the supervisor tolerates the problem to keep a service running.
+    """
     exit_if_refused(_request({"objection": reason}))
 
 
@@ -99,7 +105,8 @@ def place(server: Facts) -> Verdict:
     report_variables()
     if reply := _request({"place": server._asdict()}):
         return Verdict(*reply.split(" ", 1))
-    # The supervisor has ended. A server that could be a worker must not become a stock one, so its `listen` fails.
+    # The supervisor has ended. Still choose `worker` for a server that could be one, so that its `listen` fails and it
+    # does not run without Starling.
     is_able = server.socket_io == "visible" and not server.obstacle
     return Verdict("worker" if is_able else "aside", server.obstacle or "")
 

@@ -1,4 +1,7 @@
-"""What the preload reports about an HTTP server, and the reply. See `node/src/app/supervisor/control.md`."""
+"""What a process reports to the supervisor about an HTTP server, and the reply.
+
+See `node/src/app/supervisor/control.md`.
+"""
 
 import os
 from importlib import import_module
@@ -22,9 +25,9 @@ class Facts(NamedTuple):
 
     @classmethod
     def of(cls, library: str | None, ports: list[int]) -> "Facts":
-        """Creates the facts, and fills in those about the process and the calling thread."""
+        """Describes an HTTP server for the supervisor, including its process and the calling thread."""
         port = os.environ.get("PORT", "")
-        # Eventlet has a second object for the main thread.
+        # Compare by name, because Eventlet has a second object for the main thread.
         is_in_thread = import_module("threading").current_thread().name != "MainThread"
         return cls(
             library, ports, os.getpid(), int(port) if port.isdecimal() and int(port) < 65536 else None, is_in_thread
@@ -33,5 +36,9 @@ class Facts(NamedTuple):
 
 class Verdict(NamedTuple):
     kind: str
-    """`worker`, `wait`, `aside`, `test` or `stock`."""
+    """The supervisor's decision about an HTTP server.
+
+    `worker`: it becomes a worker. `wait`: the node takes its address until it leads to Socket.IO. `aside`: it listens
+    by itself. `test`: as `aside`, but it gets test handshakes. `stock`: the application runs without Starling.
+    """
     reason: str = ""

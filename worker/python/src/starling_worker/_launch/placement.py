@@ -159,7 +159,7 @@ class Placement:
         waiting, taken = self._waiting, self._taken
         target = taken.target if taken and self._is_late else waiting and waiting.server.find()
         if not target or target.obstacle or target.server.eio is not eio:
-            # A client of a second Socket.IO server does not make this process a stock server.
+            # A client of a second Socket.IO server is no reason for this process to give up becoming a worker.
             if not target or target.obstacle or not target.further:
                 self.decline((target and target.obstacle) or UNKNOWN_SERVER)
             return True
@@ -235,7 +235,7 @@ class Placement:
     def _place_without_socket_io(self, front: Front, addresses: list[Address], is_private: bool) -> object:
         """Reports an HTTP server that routes to no Socket.IO server. Returns `_LATER` if it must wait, or None."""
         is_main = self._is_main()
-        # Searching the heap is slow, and the supervisor uses the result only if it needs a worker.
+        # Search the heap for mounts only if the supervisor requires a worker: it is slow, and otherwise unused.
         is_searched = is_main and records.servers and not self._stock_reason and control.needs_worker()
         hidden = sys.modules[_LINKER].hidden_paths(front.server) if is_searched else ()
         # If Socket.IO is mounted already, it probably belongs to another HTTP server.
@@ -322,7 +322,10 @@ class Placement:
 
 
 def _can_watch(front: Front) -> bool:
-    """Whether this server can become a worker later. Only called when needed, because it imports the whole package."""
+    """Whether this HTTP server can become a worker later.
+
+    Call it only when needed, because it imports the whole package.
+    """
     # Without a supported python-socketio, the process never gets a worker.
     with contextlib.suppress(ImportError, AttributeError):
         return bool(import_module(_LINKER).can_wait(front.name))

@@ -13,4 +13,4 @@ front: list[object] = []
 """The HTTP server whose address the node has, and the objects that lead from it to Socket.IO."""
 
 processes = 1
-"""How many processes like this one Gunicorn or Uvicorn is configured to run."""
+"""How many processes of the application Gunicorn or Uvicorn is configured to run."""

@@ -22,7 +22,10 @@ def patch_dotenv(main: Any) -> None:
 
 
 def loaded() -> list[str]:
-    """The names of those variables. It returns no values, because they can be secrets."""
+    """The names of the `STARLING_` variables that the application has loaded itself.
+
+    The values can be secrets, and so are not returned.
+    """
     if (given := os.environ.get("STARLING_RUN_VARIABLES")) is None:
         return []
     names = {name for name, value in dict(os.environ).items() if value and _NAME.match(name)}

@@ -35,7 +35,7 @@ def version_of(library: str) -> tuple[float, ...]:
 
 
 def too_old(library: str, needed: str) -> str:
-    """The reason to run as a stock server if a library is too old."""
+    """The message that explains why the application cannot be a worker if `library` is older than version `needed`."""
     return f"it has {library} {_version_text(library)}, and a worker needs {needed} or later"
 
 

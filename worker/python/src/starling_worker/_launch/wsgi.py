@@ -52,7 +52,7 @@ def _before_werkzeug_serves(server: Any) -> None:
         if placement.has(server) or placement.settle(front, [Reservation(server.socket, _werkzeug_address(server))]):
             placement.link()
     elif server._starling_arguments.get("fd") is not None:
-        # Before this release, `run_simple` opens the socket without its server.
+        # Before Werkzeug 2.2.3, `run_simple` opens the socket before it creates the server.
         is_old = "WERKZEUG_SERVER_FD" in os.environ and version_of("Werkzeug") < (2, 2, 3)
         placement.leave(front, too_old("Werkzeug", "2.2.3") if is_old else GIVEN_SOCKET)
 

@@ -1,8 +1,9 @@
-"""Chooses the transport of a link to another node: a carried one if the home node can open it, or else a socket.
+"""Chooses the transport of a link to another node.
 
-The links of an attempt stop before `HELLO`, so the one that is not chosen has no effect on its node.
+The link is tunnelled ("carried") through this instance's own node if that node can open the tunnel, and otherwise uses
+a TCP socket. Both candidates stop before `HELLO`, so the one that is not chosen has no effect on its node.
 
-Invariant: a socket replaces a stalled carried link only if that has no clients, because a new link disconnects the
+Invariant: a socket replaces a stalled carried link only if that link has no clients, because a new link disconnects the
 clients of the old one.
 """
 
@@ -13,13 +14,14 @@ from .._base.options import Address
 from .carrier import CarriedLink, Carrier
 from .link import Link
 
-# How long an attempt waits for a new home link before it opens a socket.
+# How long an attempt waits for the link to this instance's own node to return before it dials over TCP instead.
 _HOME_TICKS = 4
-# The time between dials over QUIC while a socket does not connect.
+# The time between attempts to tunnel through this instance's node (over QUIC) while the TCP dial has not connected.
 _CARRY_AGAIN_TICKS = 2
-# The time between dials over TCP while a link is stalled.
+# The time between dials over TCP while a node's tunnelled link is stalled.
 _PROBE_AGAIN_TICKS = 4
-# A node that was only paused responds on both ways within this time, of which the first tick may be short.
+# How long a tunnelled link must stay stalled after TCP has connected. A node that was only paused responds on both
+# within this time. It is two ticks because the first may be short.
 _CONFIRM_TICKS = 2
 
 OpenSocket = Callable[[Address], Link]
@@ -55,7 +57,8 @@ class Attempt(_Dial):
         """Returns the outcome once there is one: a link that awaits its `HELLO`, or one that has failed."""
         carried, direct = self._carried, self._direct
         if carried and not carried.failure:
-            # The backlogs of all carried links must not fill the buffer of their one socket together.
+            # Wait for buffer space, because all tunnelled links share one socket, which their resent frames must not
+            # fill.
             return carried if carried.accepted and carried.home.has_room else None
         if direct and direct.failure:
             if carried and carried.failure:
@@ -68,7 +71,8 @@ class Attempt(_Dial):
         if not direct and (carried or (not carrier and self.ticks >= _HOME_TICKS)):
             self._direct, self._due = self._open_socket(self._address), self.ticks + _CARRY_AGAIN_TICKS
         elif carrier and (is_connected or self.ticks >= self._due):
-            # A node that has just started accepts sockets before it has joined the mesh.
+            # Try the tunnel once more after TCP has connected: a starting node accepts TCP before it has joined its
+            # peers.
             self._is_last_dial, self._due = is_connected, self.ticks + _CARRY_AGAIN_TICKS
             self._carried = carrier.dial(self._node, self._address)
         return None

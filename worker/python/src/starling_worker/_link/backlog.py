@@ -1,6 +1,7 @@
 """Keeps a worker's numbered operations until every node has confirmed them, so that a new link can resend them.
 
-Invariant: an operation that is dropped before a node has confirmed it shows in that node's `lost`.
+Invariant: if an operation is dropped before a node has confirmed it, the `lost` field of the next `HELLO` to that node
+reports it.
 """
 
 import math
@@ -14,36 +15,37 @@ from .losses import Losses
 
 _MAX_BYTES = 32 << 20
 _SEGMENT_BYTES = 64 << 10
-# How long a node without a link is waited for: 30 s of the worker's running time.
+# How long operations are kept for a node that has no link: 30 s of the worker's running time.
 _ABSENT_TICKS = 120
-# For how much longer the rooms of the dropped operations are recorded for it: 5 min.
+# For how much longer the worker records, for such a node, which rooms the dropped operations addressed: 5 min.
 _RECORD_TICKS = 1200
 _MAX_NOTICE_BYTES = 4 << 20
-# Each confirmation wakes a node and the worker. It is due once a second, or at each tick above a share of the limit.
+# Nodes confirm operations only once a second, because that wakes them and the worker. While the backlog exceeds
+# `_CONFIRM_SHARE` of its size limit, they do so at every tick.
 _CONFIRM_TICKS = 4
 _CONFIRM_SHARE = 1 / 64
 
 
 class Mark(NamedTuple):
-    """The positions of the last operations at one moment."""
+    """The sequence numbers of this worker's latest operations at one moment."""
 
     last: int = 0
     shared: int = 0
-    """Of those in every node's journal."""
+    """The number of the last operation that every node records."""
     visible: int = 0
-    """Of those that another worker's connected client could miss."""
+    """The number of the last operation that a connected client of another worker could miss."""
 
 
 @dataclass(slots=True)
 class _Receiver:
     confirmed: Mark
     until: float
-    """The last tick at which operations are kept for it."""
+    """The last tick at which operations are kept for this node. Infinite while it has a link."""
 
 
 class Backlog:
     def __init__(self, max_buffer: int) -> None:
-        """All of it must fit into the buffer of a new link, which has `max_buffer` bytes."""
+        """`max_buffer` is the size of a link's output buffer, into which the whole backlog must fit."""
         self._max_bytes = self._capacity = min(_MAX_BYTES, max_buffer // 2)
         self._receivers: dict[object, _Receiver] = {}
         self._segments: deque[tuple[bytearray, Mark]] = deque()
@@ -58,20 +60,23 @@ class Backlog:
 
     @property
     def is_intact(self) -> bool:
-        """Whether any node can still receive every operation."""
+        """Whether some node can still be sent every unconfirmed operation that its clients could miss."""
         return any(each.confirmed.last >= self._dropped.visible for each in self._awaited())
 
     @property
     def is_confirmation_due(self) -> bool:
-        """Whether the nodes should confirm their operations at this tick."""
+        """Whether to request at this tick that the nodes confirm the operations that they have received."""
         return self._ticks % _CONFIRM_TICKS == 0 or self._size > _CONFIRM_SHARE * self._max_bytes
 
     def limit_to(self, max_bytes: int) -> None:
-        """Follows the memory budget of the instance."""
+        """Sets the backlog's size limit from the node's memory budget, up to the capacity given at construction."""
         self._max_bytes = min(self._capacity, max_bytes)
 
     def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool, stamp: bytes = b"") -> None:
-        """Operations before the first link concern no client."""
+        """Stores an operation for resending.
+
+        One issued before any node is known is dropped, as it concerns no client.
+        """
         self._last = position
         if shared:
             self._shared = position
@@ -87,7 +92,10 @@ class Backlog:
             self.seal()
 
     def seal(self) -> Mark:
-        """Ends the current segment and returns its end. Drops those that no node needs or that exceed the limit."""
+        """Closes the current segment of frames, and returns the sequence numbers at its end.
+
+        Drops the oldest segments while no node needs them or the backlog exceeds its size limit.
+        """
         mark = Mark(self._last, self._shared, self._visible)
         if self._recent:
             self._segments.append((self._recent, mark))
@@ -110,7 +118,8 @@ class Backlog:
     def linked(self, node: object, dialed: Mark, stamp: bytes = b"") -> tuple[Json, bytes]:
         """Returns the `backlog` key of a new link's `HELLO`, and the frames to resend after it.
 
-        The link has already buffered the frames after `dialed`. `stamp` replaces the stamps of dropped operations.
+        The link has already buffered the frames after `dialed`. `stamp` is an `AFTER` frame that replaces the ordering
+        constraints of dropped operations.
         """
         confirmed, dropped = self._confirmed_by(node), min(self._dropped, dialed)
         self._receivers[node] = _Receiver(confirmed, math.inf)
@@ -148,7 +157,10 @@ class Backlog:
         self.seal()
 
     def _is_missed(self, end: Mark) -> bool:
-        """Whether a node that may return lacks operations up to a mark. A worker that is cut off expects all back."""
+        """Whether a node that may still return lacks operations up to `end`.
+
+        While the worker has at most one link, it may itself be partitioned, so it expects every node to return.
+        """
         lacking = (each for each in self._receivers.values() if each.confirmed.last < end.visible)
         return any(self._ticks <= max(each.until, self._cut_off_at) + _RECORD_TICKS for each in lacking)
 

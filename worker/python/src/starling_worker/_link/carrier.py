@@ -1,6 +1,6 @@
-"""Carries the links to other nodes inside the home link, which leads to the process's own node.
+"""Tunnels ("carries") the links to other nodes inside the home link, which leads to this instance's own node.
 
-Invariants: envelopes enter the home link in the order of the calls, so frames for one node and for all keep their
+Invariants: wrapped frames enter the home link in the order of the calls, so frames for one node and for all keep their
 order. A carried link has no socket, thread or timer: the home node reports its silence and its end.
 """
 
@@ -14,13 +14,16 @@ from .link import AVOID_TICKS, Link
 from .upgrade import Accepted, check_revision
 
 _RUN_BYTES = 256 << 10
-# The causes in `ENDED`.
+# The codes in an `ENDED` frame for why a tunnelled link has ended.
 UNREACHABLE = 1
 _OVERFLOW = 2
 
 
 class CarriedLink(Link):
-    """It has `accepted` once the home node has opened it. Nothing may be sent before `greet`."""
+    """A link that is tunnelled through this instance's own node.
+
+    `accepted` is set once that node has opened the tunnel. Nothing may be sent before `greet`.
+    """
 
     def __init__(self, home: Link, number: int, node: int, address: Address, options: Options) -> None:
         super().__init__(address, options)
@@ -43,16 +46,19 @@ class CarriedLink(Link):
 
     @property
     def should_give_way(self) -> bool:
-        """Whether the home node reports that this link's node is silent, and a new link would close no client."""
+        """Whether TCP should replace this tunnelled link: its node is silent, and the link has had no clients."""
         return self._is_silent and self.failure is None and not self.has_had_clients
 
     def send(self, frame: bytes, hold: float = 0) -> None:
-        """The home node decides how long a frame waits."""
+        """Sends a frame through the tunnel.
+
+        `hold` is ignored, because this instance's node decides how long a frame waits.
+        """
         if self.failure is None:
             self._home.send(outgoing.to_one(self._number, frame))
 
     def note(self, envelope: Envelope) -> None:
-        """Applies what the home node reports about this link."""
+        """Applies a report of this instance's node about the tunnel: that it has opened, is silent, or has ended."""
         match envelope:
             case Dialed():
                 try:
@@ -87,11 +93,14 @@ class Carrier:
         return link
 
     def find(self, number: int) -> CarriedLink | None:
-        """None for a link that has ended."""
+        """The tunnelled link with this number, or None if it has ended."""
         return self._links.get(number)
 
     def take_ended(self) -> list[CarriedLink]:
-        """The links that have ended since the last call. No driver reports them."""
+        """The tunnelled links that have ended since the last call.
+
+        They have no socket whose reader would report that.
+        """
         if self.home.failure:
             for link in [*self._links.values()]:
                 link.fail(StarlingError("unreachable", "the link to this instance's node has ended"))
@@ -104,7 +113,7 @@ class Carrier:
 
 
 def _runs(frames: bytes) -> Iterator[bytes]:
-    """Splits frames into runs of whole ones."""
+    """Splits a sequence of frames, at frame boundaries, into chunks of about `_RUN_BYTES`."""
     start = end = 0
     while end < len(frames):
         end += 4 + int.from_bytes(frames[end : end + 4], "big")

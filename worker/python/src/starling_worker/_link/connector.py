@@ -1,4 +1,4 @@
-"""Opens the links to the other nodes of a worker whose own node carries links, and replaces those that stall."""
+"""Opens the links to other nodes if this instance's own node can tunnel them, and replaces tunnels that stall."""
 
 from collections.abc import Container, Iterator
 
@@ -13,15 +13,15 @@ RETURNED = "returned"
 
 
 class Connector:
-    """The caller holds the worker's lock."""
+    """Opens and replaces the links to other nodes, by tunnel or over TCP. The caller holds the worker's lock."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
-        # That of the last home link, which may have ended.
+        # The tunnels through the most recent link to this instance's own node. That link may have ended.
         self._carrier: Carrier | None = None
         self._attempts: dict[Address, Attempt] = {}
         self._probes: dict[CarriedLink, Probe] = {}
-        # Maps each TCP link that is ending to the carried link that replaces it.
+        # Maps each link that is ending to its replacement: a tunnelled link for a TCP link, or the reverse.
         self._replacements: dict[Link, Link] = {}
         self._unopened: list[Link] = []
 
@@ -31,7 +31,7 @@ class Connector:
 
     @property
     def carrier(self) -> Carrier | None:
-        """The home link's carrier, while that link is open."""
+        """The tunnels through the link to this instance's own node, or None unless that link is open."""
         return self._carrier if self._carrier and self._carrier.home.failure is None else None
 
     def start_carrying(self, home: Link) -> None:
@@ -39,7 +39,10 @@ class Connector:
             self._carrier = Carrier(home, self._options)
 
     def attempt(self, address: Address, node: object) -> bool:
-        """Starts or continues to dial a node. Returns false if only a socket can reach it."""
+        """Starts or continues to dial a node, by tunnel if possible.
+
+        Returns false if the caller must dial it over TCP.
+        """
         if self._carrier is None or not isinstance(node, int) or node == self._carrier.home.node:
             return False
         if address not in self._attempts and all(link.address != address for link in self._replacements):
@@ -47,18 +50,18 @@ class Connector:
         return True
 
     def awaited(self) -> list[Address]:
-        """The addresses whose attempts have not been running for long."""
+        """The addresses whose connection attempts are recent enough to be worth waiting for."""
         return [address for address, attempt in self._attempts.items() if attempt.ticks <= AVOID_TICKS]
 
     def receive(self, envelope: Envelope) -> CarriedLink | None:
-        """Returns the envelope's link, unless that has ended."""
+        """Handles a message about a tunnelled link. Returns that link, or None if it had already ended."""
         link = self._carrier.find(envelope.link) if self._carrier else None
         if link and not isinstance(envelope, FromOne):
             link.note(envelope)
             if link.should_give_way and link.reached is not None and link not in self._probes:
                 self._probes[link] = Probe(link.address, link.reached, self._open_socket)
             elif isinstance(envelope, Ended) and envelope.cause == UNREACHABLE:
-                # Without UDP the nodes stop listing each other, but this one may still respond over TCP.
+                # Keep dialling: if UDP is blocked, the nodes stop listing each other, but may still respond over TCP.
                 self.attempt(link.address, link.node)
         return link
 
@@ -75,12 +78,15 @@ class Connector:
                 link.fail(StarlingError("timeout", "it has stalled over QUIC, and a link over TCP replaces it"))
 
     def replace(self, link: Link, carried: CarriedLink) -> None:
-        """Ends a TCP link, and keeps `carried` as its replacement, which has not sent `HELLO` yet."""
+        """Ends a TCP link. Its replacement is the tunnelled link `carried`, which has not sent `HELLO` yet."""
         self._replacements[link] = carried
         link.fail(StarlingError(RETURNED, "a link over QUIC replaces it"))
 
     def take_outcomes(self, links: Container[Link]) -> Iterator[Link]:
-        """One link for each finished attempt. The caller must greet it before it takes the next, unless it failed."""
+        """Yields the link of each finished attempt or replacement.
+
+        Unless a link has failed, the caller must send its `HELLO` before taking the next.
+        """
         for replaced in [link for link in self._replacements if link not in links]:
             yield self._replacements.pop(replaced)
         for address, attempt in [*self._attempts.items()]:
@@ -89,7 +95,7 @@ class Connector:
                 yield link
 
     def take_unopened(self) -> list[Link]:
-        """The links whose sockets the driver must open."""
+        """The new TCP links since the last call. The caller must open their sockets."""
         unopened, self._unopened = self._unopened, []
         return unopened
 

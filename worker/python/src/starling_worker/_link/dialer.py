@@ -25,7 +25,11 @@ class Dialer:
         self._last_used: dict[Address, dict[object, float]] = {}
 
     def connect(self, address: Address, secure: _Handshake = lambda tcp: tcp) -> socket.socket:
-        """Skips an address at which `secure` finds a node of another cluster, as a stale record can cause."""
+        """Connects to the first address of the host that works.
+
+        An address is skipped if the TLS handshake `secure` finds a node of another cluster there, as after a stale DNS
+        record.
+        """
         failure = OSError(f"{address.host} has no address")
         for family, kind, protocol, _, place in self._in_turn(address, _resolve(address)):
             stream = None
@@ -56,7 +60,8 @@ class Dialer:
             try:
                 return await asyncio.wait_for(asyncio.open_connection(host, address.port, **options), self._timeout)
             except OSError as error:
-                # A failed TLS handshake explains more than the refusal of the name's other address.
+                # Keep an earlier TLS error, because it explains more than a refused connection at another address of
+                # the host.
                 failure = failure if isinstance(failure, ssl.SSLError) else _with_cause(error, address)
         raise failure
 
@@ -77,5 +82,5 @@ def _with_cause(error: OSError, address: Address) -> OSError:
 
 
 def _resolve(address: Address) -> Sequence[_AddressInfo]:
-    # In Eventlet 0.33 the parameters have other names.
+    # Pass the arguments by position, because Eventlet 0.33 gives the parameters other names.
     return socket.getaddrinfo(address.host, address.port, socket.AF_UNSPEC, socket.SOCK_STREAM)

@@ -14,7 +14,10 @@ from .returns import Returns
 
 
 class Dialing:
-    """The caller holds the worker's lock. `greet` gets each new link, and adds it to `links`."""
+    """Opens a link to each node that has none.
+
+    The caller holds the worker's lock. `greet` gets each new link, and adds it to `links`.
+    """
 
     def __init__(
         self,
@@ -30,7 +33,8 @@ class Dialing:
         self._greet = greet
         self._report = report
         self._returns = Returns(links, self.connector)
-        # The search visits every node, so it runs only after a change and at the ticks while a node has no link.
+        # Whether to search for nodes to dial. That visits every node, so it runs only after a change, and at each tick
+        # while a node has no link.
         self._must_search = True
 
     def new_links(self) -> list[Link]:

@@ -12,7 +12,7 @@ from .._wire.fields import Json
 from .link import Link
 
 _FIRST_DELAY = 0.2
-# A node that has just started waits 3 s for the workers before it admits clients.
+# The longest delay between dials. It is below the 3 s that a starting node waits for workers before admitting clients.
 _MAX_DELAY = 2.0
 
 WRONG_NODE = "wrong_node"
@@ -26,7 +26,8 @@ class Discovery:
         self._nodes: dict[Address, object] = {}
         self._peers: set[str] = set()
         self._reached: dict[Link, object] = {}
-        # The node of this instance and its admin port. The other nodes list its worker port.
+        # The admin address of this instance's own node. It is preferred to the worker port that other nodes list for
+        # that node.
         self._home: dict[object, Address] = {}
         self._notices = Notices()
         self._delays: dict[Address, float] = {}
@@ -43,7 +44,10 @@ class Discovery:
         return set(self._nodes.values()) - set(self._reached.values())
 
     def node_at(self, address: Address) -> object:
-        """The node that a new link must reach. A seed may lead to any node while there is no link."""
+        """The node that a new link to `address` must reach.
+
+        None allows any node, as for a seed address while no node is linked.
+        """
         return None if address in self._seeds and not self._reached else self._nodes.get(address)
 
     def dialing(self, link: Link) -> None:
@@ -65,14 +69,15 @@ class Discovery:
         self._not_before[link.address] = now + random.uniform(delay / 2, delay)
         self._views.pop(link, None)
         self._reached.pop(link, None)
-        # The last list outlives the last link, because the seeds may be gone for good.
+        # Keep the node list when the last link ends, because the seed addresses may be gone for good.
         if self._views:
             self._merge()
 
     def due(self, links: Collection[Link], now: float) -> list[Address]:
         linked = {link.node for link in links if link.node is not None}
         wanted = {address for address, node in self._nodes.items() if node not in linked}
-        # A seed can be a load balancer or a second name of a node, and a second link to a node replaces the first.
+        # Dial the seed addresses only while no node is linked. A seed may lead to a linked node, as a load balancer
+        # can, and a second link to a node replaces the first.
         if not linked:
             wanted.update(self._seeds)
         wanted -= {link.address for link in links}

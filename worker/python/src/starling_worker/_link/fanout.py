@@ -1,4 +1,4 @@
-"""The open links, arranged so that a frame for all of them costs the same for any number of carried ones."""
+"""The open links, arranged so that a frame for all nodes costs the same for any number of tunnelled links."""
 
 from collections.abc import Sequence
 
@@ -14,7 +14,10 @@ class Fanout:
         self._direct = [link for link in self.with_socket if link is not self._home]
 
     def share(self, frames: bytes, skipped: Link | None) -> Sequence[Link]:
-        """Sends one copy of whole frames for the home link and the carried ones. Returns the links that lack them."""
+        """Sends `frames` once to this instance's node, for itself and all links that it tunnels.
+
+        Returns the other links, on which the caller must send them. `skipped` gets nothing.
+        """
         rest = self._links
         if self._home and not (skipped and skipped.home):
             self._home.send(outgoing.to_all(frames, with_home=skipped is not self._home))

@@ -1,4 +1,7 @@
-"""The rooms that may have members on one node, as hash buckets. A wrong entry costs only a delay or a write."""
+"""The rooms that may have members on one node, as hash buckets.
+
+A wrong entry only delays a broadcast to that node a little, or costs an extra write.
+"""
 
 from collections.abc import Collection, Iterable
 
@@ -6,7 +9,10 @@ _BUCKETS = 1 << 18
 
 
 def bucket_of(room: str) -> int:
-    """FNV-1a over UTF-16 code units. The codec writes a byte order mark, and then the units in the native order."""
+    """Hashes a room name to its bucket, with FNV-1a over UTF-16 code units.
+
+    The first unit is skipped, because it is the codec's byte order mark.
+    """
     value = 0x811C9DC5 % _BUCKETS
     for unit in memoryview(room.encode("utf-16")).cast("H")[1:]:
         value = (value ^ unit) * 0x01000193 % _BUCKETS
@@ -25,5 +31,8 @@ class Interest:
                 threads[bucket] = (threads[bucket] + change) % 256
 
     def may_have(self, buckets: Collection[int]) -> bool:
-        """No buckets stand for a whole namespace."""
+        """Whether the node may have members in any of these room buckets.
+
+        An empty collection means the whole namespace.
+        """
         return self._threads is None or not buckets or any(map(self._threads.__getitem__, buckets))

@@ -1,8 +1,9 @@
-"""The keys of `workers.route_by` that this worker holds.
+"""The routing keys (`workers.route_by`) that this worker holds. All clients with the same key go to its holder.
 
 Invariant: a key is held from its first claim until every connection that has claimed it has been released here. A node
-grants a key to one worker only after all others have reported that they do not hold it. A lingering worker holds it a
-little longer, unless a node requests it, so that the key's only client can reconnect to it.
+grants a key to one worker only after all others have reported that they do not hold it. A worker that is finishing its
+clients after a deploy holds the key a little longer, unless a node requests it, so that the key's only client can
+reconnect to the same worker.
 """
 
 import math
@@ -21,9 +22,12 @@ class Hold:
     key: str
     claims: int = 0
     number: int | None = None
-    """The number of the first grant."""
+    """The number with which a node first granted the routing key to this worker. None until then."""
     vacates: list[tuple[Link, Vacate]] = field(default_factory=list)
-    """The requests that wait for the end of the hold or, if the worker may keep the key, for the grant."""
+    """The nodes' unanswered requests to give up the key.
+
+    Each is answered when the worker no longer holds the key or, with `may_keep`, as soon as the key is granted to it.
+    """
 
 
 class Keys:
@@ -32,7 +36,7 @@ class Keys:
         self._claims: dict[tuple[Link, int], list[tuple[str, Hold]]] = {}
         self._highest = 0
         self._is_keeping = False
-        # The keys that are held without a connection, each with its expiry time.
+        # The routing keys that this worker still holds without a connection, each with its expiry time.
         self._unclaimed: dict[Hold, float] = {}
 
     @property
@@ -40,7 +44,7 @@ class Keys:
         return len(self._holds)
 
     def keep(self, is_on: bool) -> None:
-        """Sets whether a key stays held for a while after its last connection has ended."""
+        """Sets whether this worker keeps a routing key for a while after the key's last connection has ended."""
         self._is_keeping = is_on
         self.tick()
 
@@ -75,7 +79,7 @@ class Keys:
                 self._end(hold)
 
     def claimed_by(self, link: Link, conn: int) -> tuple[tuple[str, Hold], ...]:
-        """The connection's keys, each with its namespace."""
+        """The `workers.route_by` keys that a connection has claimed, each with its namespace."""
         return tuple(self._claims.get((link, conn), ()))
 
     def claimants(self, link: Link) -> list[int]:

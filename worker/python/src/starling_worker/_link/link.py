@@ -11,13 +11,13 @@ from .._wire.fields import Json, Splitter
 from . import tls, upgrade
 from .interest import Interest
 
-# Time is counted in ticks of the driver, so that a blocked worker does not mistake its own pause for a silent node.
+# Time is counted in periodic ticks, so that a blocked worker does not mistake its own pause for a silent node.
 TICK_SECONDS = 0.25
 _PING_TICKS = 8
 _SILENCE_TICKS = 40
-# A node sends PING every 250 ms.
+# Requests avoid a node that has been silent for more ticks than this. A node normally sends PING every 250 ms.
 AVOID_TICKS = 6
-# A node that states a longer interval is avoided when it has missed this many.
+# A node that announces a longer PING interval is avoided only after it has missed this many pings.
 _AVOID_PINGS = 3
 
 _WINDOW = 4 << 20
@@ -28,20 +28,23 @@ _MAX_HELD_BYTES = 256 << 10
 
 
 def hold_seconds(nodes: int) -> float:
-    """The wait of a frame that probably has no recipient on its node.
+    """How long to delay a frame that probably has no recipient on its node, so that it shares a write.
 
-    Each write wakes a node, but a socket that joins or leaves the room meanwhile gets an older event or misses one.
+    Each write wakes a node, so a delay saves work. It is short because a socket that joins or leaves the room meanwhile
+    gets an older event or misses one.
     """
     return min((nodes - 1) * _HOLD_SECONDS_PER_NODE, _MAX_HOLD_SECONDS)
 
 
 class Link:
-    """Frames can be sent from the start: they are buffered until the upgrade is complete and the link has a `hello`.
+    """The state of one link to a node. Frames are buffered until the upgrade is complete and the link has a `hello`.
 
-    The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
-    After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or the next call.
-    `on_upgrade` receives the node's number, and can raise an error to end the link before `HELLO`.
-    `backlog_for` then returns the `backlog` of `HELLO` for that node, and the frames that are resent.
+    The driver, which performs the I/O, sets `on_output` and `on_failure`, and reports the end of the link to the worker
+    exactly once. After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or
+    the next call.
+
+    `on_upgrade` receives the node's number, and can raise an error to end the link before `HELLO`. `backlog_for` then
+    returns the `backlog` of `HELLO` for that node, and the frames that are resent.
     """
 
     def __init__(self, address: Address, options: Options, hello: Json | None = None) -> None:
@@ -52,16 +55,22 @@ class Link:
         self.node: object = None
         self.accepted: upgrade.Accepted | None = None
         self.reached: int | None = None
-        """The node's number, once `HELLO` is in the output."""
+        """The number of the node that this link has reached. None until `HELLO` is in the output buffer."""
         self.resumes = options.resume
         self.recovers = options.recover
         self.draining = False
         self.takes_seen = False
         self.has_had_clients = False
         self.orders_removals = False
-        """Whether the node delays an operation until it has the removals in its stamp. A node of 0.7.0 does not."""
+        """Whether the node delays an operation until it has applied the bulk operations that `AFTER` lists.
+
+        A node of 0.7.0 does not.
+        """
         self.takes_values = False
-        """Whether the node supports `RETAIN` and `AWAIT_REPLAY_SINCE`. A node of 0.7.0 does not."""
+        """Whether the node supports `RETAIN` and `AWAIT_REPLAY_SINCE`, for retained events.
+
+        A node of 0.7.0 does not.
+        """
         self.is_to_own_node = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()
@@ -88,12 +97,12 @@ class Link:
 
     @property
     def home(self) -> "Link | None":
-        """The link inside which this one travels."""
+        """The link through which this one is tunnelled, or None if this one has its own socket."""
         return None
 
     @property
     def has_room(self) -> bool:
-        """Whether the output can take a whole backlog."""
+        """Whether the output buffer has enough space to resend all unconfirmed operations."""
         return len(self._output) <= self._limit // 8
 
     @property
@@ -128,7 +137,7 @@ class Link:
         self.send(frame)
 
     def send(self, frame: bytes, hold: float = 0) -> None:
-        """The frame waits up to `hold` seconds for others to share its write."""
+        """Buffers a frame for the node. It may wait up to `hold` seconds, so that other frames share its write."""
         if self.failure:
             return
         if len(self._output) > self._limit:
@@ -165,14 +174,14 @@ class Link:
                 yield frame
 
     def consume(self, cost: int) -> None:
-        """Returns credit to the node, a quarter of the window at a time."""
+        """Counts handled bytes, and returns flow-control credit to the node, a quarter of the window at a time."""
         self._consumed += cost
         if self._consumed >= _WINDOW // 4:
             self.send(outgoing.credit(self._consumed))
             self._consumed = 0
 
     def allow_silence(self, seconds: float) -> None:
-        """Waits at least this long for a silent node."""
+        """Sets how long the node may be silent before the link ends. It is never less than the default."""
         self._silence_ticks = max(_SILENCE_TICKS, round(seconds / TICK_SECONDS))
 
     def tick(self) -> None:
@@ -190,7 +199,7 @@ class Link:
             self.on_failure()
 
     def connection_failed(self, error: OSError) -> None:
-        """Records the remedy if the TLS handshake has failed."""
+        """Fails the link, and names the remedy, if `error` is a TLS failure that a retry cannot fix."""
         if self.reached is None and (failure := tls.explain(error)):
             self.fail(failure)
 

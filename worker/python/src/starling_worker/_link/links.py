@@ -1,8 +1,8 @@
 """The links to all nodes, and the operations that are sent on every link.
 
-Invariant: all events for history rooms are submitted through one link until that link is removed or avoided. Its
-unconfirmed events are then resubmitted first, so the rooms' owners store all events in the order of issue. Without any
-link they wait, for as long as the backlog keeps their markers.
+Invariant: all events for rooms with a history are submitted through one link until it ends or its node is silent. Its
+unconfirmed events are then resubmitted first, so the rooms' owner nodes store all events in the order of issue. Without
+any link the events wait, for as long as the backlog of unconfirmed operations keeps them.
 """
 
 import logging
@@ -38,7 +38,7 @@ _UNLINKED = (
     "Broadcasts and room changes can be lost while no node is linked. Use a starling_worker.Emitter, which retries, "
     "and with an AsyncServer await use_starling on the event loop that keeps running"
 )
-# Stands for a node's recipients until it has replied with their number. Their acks can arrive before that.
+# The number of acks assumed for a node until it has reported its number of recipients, since acks can arrive first.
 _UNCOUNTED = 1 << 32
 
 
@@ -55,22 +55,25 @@ class Links:
         self.removals = Removals()
         self._published_at = -math.inf
         self._position = 0
-        # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
+        # The sequence numbers of the last frame for all nodes, and of the last such frame that a connected client could
+        # miss.
         self._shared = 0
         self._visible = 0
         self._published = 0
         self._emitted = 0
         self._backlog = Backlog(options.max_buffer)
-        # The links on which the node has listed the cluster, and no `SYNC` for the backlog awaits its reply.
+        # The links whose nodes can be sent a `SYNC` to confirm operations: they have listed the cluster, and have none
+        # pending.
         self._confirmable: set[Link] = set()
-        # The nodes that were listed last, without those that have shut down.
+        # The nodes in the most recent cluster list, without those that have shut down.
         self._members: set[object] = set()
         self._was_intact = False
         self._is_dialing = True
         self._unsubmitted: list[tuple[int, Target, int, Packet]] = []
         self._was_unlinked = False
         self._submitter: Link | None = None
-        # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
+        # The stored events that await their owner node's reply, by number, and the requests that wait until all events
+        # up to a number are stored.
         self._unconfirmed: OrderedDict[int, Future[None] | None] = OrderedDict()
         self._deferred: deque[tuple[int, Callable[[], None]]] = deque()
 
@@ -78,9 +81,10 @@ class Links:
         return iter(self._links)
 
     def add(self, link: Link, peers: Iterable[str] = (), profile: Json | None = None, closing: bool = False) -> Link:
-        """Greets a new link, which gets every later operation."""
+        """Sends `HELLO` on a new link, and adds it to the links that get every later operation."""
         if self._emitted > self._shared:
-            # A node delivers a resent `EMIT` only if an operation for all nodes follows it. This one names no socket.
+            # Send a `PARK` that names no socket, because a node delivers a resent `EMIT` only if an operation for all
+            # nodes follows it.
             self.send_park(outgoing.park("/", "", 0, 0, 0, b""))
         hello = {
             "id": self.id,
@@ -134,7 +138,7 @@ class Links:
         self._forget_rules()
         for node in self._members:
             self._backlog.listed(node)
-        # Before this, the node's confirmation would drop what the others need.
+        # Request confirmations only now that all nodes are known. Earlier ones would drop operations that others need.
         self._confirmable.add(link)
         self._submit_waiting()
 
@@ -198,14 +202,17 @@ class Links:
         return flushed
 
     def share(self, frames: bytes, skipped: Link | None = None) -> Sequence[Link]:
-        """Sends one copy of whole frames for as many links as possible. The caller sends them on the returned ones."""
+        """Sends `frames` once for all links that this instance's node serves.
+
+        Returns the links on which the caller must send.
+        """
         return self._fanout.share(frames, skipped)
 
     def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
         """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
         numbered = self._next_position(frame) + frame
         links = self.share(numbered)
-        # The frames for a single node are never held.
+        # With only one node, frames are never delayed, so no room buckets are needed.
         buckets = [bucket_of(room) for room in rooms] if links and len(self._links) > 1 else []
         for link in links:
             hold = hold_seconds(len(self._links)) if buckets and not link.interest.may_have(buckets) else 0
@@ -214,8 +221,8 @@ class Links:
     def send_local(self, frame: bytes, rooms: Iterable[str]) -> None:
         """Sends a broadcast for this worker's sockets.
 
-        If one node has them all and they end with its link, no node could resend the frame, so it gets no position. A
-        stamp must stay in the backlog, so the frame that follows one does.
+        If they are all on one node and end with its link, the frame would never be resent, so it gets no sequence
+        number. It does get one if an `AFTER` frame must precede it, because that frame has to stay in the backlog.
         """
         links = [link for link in self._links if link.has_had_clients]
         if self.keeps_sessions or self.removals.is_stamp_due or len(links) > 1:
@@ -224,22 +231,26 @@ class Links:
             links[0].send(frame)
 
     def send_change(self, frame: bytes) -> None:
-        """Sends a bulk operation, which a later query must see."""
+        """Sends a bulk join, leave or disconnect to all nodes.
+
+        Later `count` and `presence` queries wait until it is applied.
+        """
         for link in self._links:
             link.changes += 1
         self.send_all(frame)
 
     def send_one(self, link: Link, frame: bytes) -> int:
-        """Sends an `EMIT`, and returns its position."""
+        """Sends an `EMIT` for one socket to its node, and returns the operation's sequence number."""
         self._emitted = self._position = self._position + 1
         self._backlog.keep(self._position, frame, shared=False, visible=False)
         link.send(outgoing.position(self._position) + frame)
         return self._position
 
     def share_removal(self, link: Link, namespace: str, sid: str) -> None:
-        """Keeps other senders' events from overtaking a socket's leave or disconnect. Call it after that change.
+        """Keeps other workers' events from overtaking a socket's leave or disconnect. Call it after that change.
 
-        It sends a bulk leave of no rooms. That changes nothing, but the nodes announce it, so later events wait for it.
+        It sends a bulk leave of no rooms. That changes nothing, but the nodes announce it to the workers, whose later
+        events then wait for it.
         """
         # This process's own node applies the change before any peer sees its effects, unless a stored event delays it.
         may_be_late = not link.is_to_own_node or time.monotonic() - self._published_at < _HELD_SECONDS
@@ -247,7 +258,10 @@ class Links:
             self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
 
     def send_park(self, frame: bytes) -> None:
-        """Sends an operation for all nodes that no connected client of another worker can miss."""
+        """Sends an operation such as `PARK` to all nodes.
+
+        Its loss would affect no connected client of another worker.
+        """
         self._shared = self._position = self._position + 1
         self._backlog.keep(self._position, frame, shared=True, visible=False)
         numbered = outgoing.position(self._position) + frame
@@ -262,12 +276,18 @@ class Links:
             self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)
 
     def retain(self, to: Target, packet: Packet, is_value: bool) -> None:
-        """Updates the rooms' retained event after a broadcast that was no `PUBLISH`. Without `is_value`, deletes it."""
+        """Updates the rooms' retained event (the one sent at every join) after a broadcast that was not a `PUBLISH`.
+
+        With `is_value`, `packet` becomes the retained event; otherwise the node deletes the current one.
+        """
         if (link := self._choose_submitter()) and link.takes_values:
             link.send(outgoing.retain(to, outgoing.FOR_REPLAY if is_value else 0, packet))
 
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck, from_all: bool = False) -> None:
-        """Calls `on_ack` for the first client that acknowledges the event, or for each one."""
+        """Broadcasts an event with an ack.
+
+        Calls `on_ack` for the first client's ack or, with `from_all`, for each one.
+        """
         self.on_ack_request()
         request = self.requests.next_id()
         frame = outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
@@ -298,7 +318,10 @@ class Links:
             link.send(numbered)
 
     def call_history(self, encode: Callable[[int], bytes]) -> "Future[Reply]":
-        """Sends a request once this worker's earlier events are stored."""
+        """Sends a history request to a node, once this worker's earlier events are stored.
+
+        `encode` gets the request id.
+        """
         reply: Future[Reply] = new_future()
 
         def on_reply(outcome: Reply | StarlingError) -> None:
@@ -321,7 +344,7 @@ class Links:
         return reply
 
     def _forget_rules(self) -> None:
-        # Without any node, the last rules apply to the events that wait for a link.
+        # If no node is left, keep the last storage rules, because they apply to the events that wait for a link.
         if self._members:
             self.rules.retain(self._members | {link.node for link in self._links})
 
@@ -355,7 +378,10 @@ class Links:
             self._submit(number, to, flags | outgoing.RESUBMIT, packet)
 
     def _next_position(self, frame: bytes) -> bytes:
-        """Keeps an operation, and returns the frame that numbers it. Every link must get both."""
+        """Numbers an operation and keeps it for resending.
+
+        Returns the frame with its number, which must precede it on every link.
+        """
         is_unlinked = not any(link.ready for link in self._links) and not self._is_keeping()
         if is_unlinked and not self._was_unlinked:
             log.warning(_UNLINKED)
@@ -365,7 +391,11 @@ class Links:
         return outgoing.position(self._position)
 
     def _stamp(self) -> bytes:
-        """Sends and returns a stamp, so that each node applies later frames only after the known removals."""
+        """Sends and returns an `AFTER` frame, or returns no bytes if none is needed.
+
+        It makes each node apply later frames only after the bulk joins, leaves and disconnects of other workers and
+        emitters that this worker knows of.
+        """
         if stamp := self.removals.take_stamp():
             for link in self.share(stamp):
                 link.send(stamp)
@@ -384,10 +414,15 @@ class Links:
         self._send_due_requests()
 
     def _publish(self, to: Target, flags: int, packet: Packet) -> None:
-        """One node submits the event to the room's owner. The others get a marker for its place in the order."""
+        """Sends an event that is stored.
+
+        One node submits it to the room's owner node. The others get a copy that only marks its place in this worker's
+        order.
+        """
         number = self._position + 1
         marker = outgoing.publish(0, number, to, flags, packet)
-        # They must be stored first, and no frame may come between a position and its operation.
+        # Submit earlier waiting events now: they must be stored first, and no frame may separate this one from its
+        # number.
         if self._unsubmitted and self.preferred():
             self._submit_waiting()
         position = self._next_position(marker)

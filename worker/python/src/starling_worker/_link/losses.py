@@ -1,4 +1,6 @@
-"""The rooms of the operations that the backlog has dropped, so that a node that lacks them closes only their members.
+"""Records which rooms the operations dropped from the resend backlog have addressed.
+
+A node that has missed those operations then closes the connections of only those rooms' members.
 
 Invariant: every dropped operation after the position `after` shows here, if another worker's client could miss it.
 """
@@ -14,13 +16,17 @@ _BROADCAST, _BROADCAST_ACK, _PUBLISH = 73, 74, 78
 class Losses:
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
-        # The position of the last operation on each room or whole namespace.
+        # The sequence number of the last dropped operation on each room or whole namespace.
         self._positions: dict[Target, int] = {}
         self._size = 0
         self._after = 0
 
     def add(self, run: bytes) -> None:
-        """Records the targets of dropped operations. In `run`, each follows its `RESENT`, with stamps between them."""
+        """Records the rooms that dropped operations have addressed.
+
+        `run` holds their frames, each after a `RESENT` frame with its number, possibly with `AFTER` frames between
+        them.
+        """
         bodies = [body for body in Splitter().feed(run) if body[0] != outgoing.AFTER]
         for numbering, body in zip(bodies[::2], bodies[1::2], strict=True):
             for target in _targets(Reader(body)):
@@ -31,20 +37,23 @@ class Losses:
             self.forget(median_low(self._positions.values()))
 
     def forget(self, position: int) -> None:
-        """Forgets the operations up to a position."""
+        """Forgets the dropped operations up to this sequence number."""
         self._after = max(self._after, position)
         for target in [target for target, last in self._positions.items() if last <= position]:
             del self._positions[target]
             self._size -= len(outgoing.notice(0, target))
 
     def between(self, confirmed: int, lost: int) -> tuple[Json, bytes]:
-        """The `notices` of `HELLO`, and their frames."""
+        """Lists the rooms of the dropped operations after number `confirmed`, for a node that has missed them.
+
+        Returns the `notices` field of `HELLO`, and one frame for each room.
+        """
         missed = [(min(last, lost), target) for target, last in self._positions.items() if last > confirmed]
         return {"after": self._after, "count": len(missed)}, b"".join(outgoing.notice(*each) for each in missed)
 
 
 def _targets(frame: Reader) -> list[Target]:
-    """One for each room of an operation. There is none if it concerns only this worker's sockets."""
+    """The rooms or the namespace that an operation addresses. Empty if it concerns only this worker's sockets."""
     kind = frame.u8()
     if not _BROADCAST <= kind <= _PUBLISH:
         return []

@@ -21,21 +21,22 @@ from .link import TICK_SECONDS, Link
 from .links import Links
 from .requests import Until, new_future
 
-# At each of these ages a query without a reply goes to one more node. At the first, it stops waiting for `SYNC`.
+# The ages at which an unanswered query is also sent to one more node. At the first, it stops waiting for the nodes to
+# confirm this worker's changes.
 _RETRY_TICKS = (3, 5)
 _DEADLINE_TICKS = 7
-# The longest that a node waits for its peers.
+# The longest that the queried node waits for the other nodes' results.
 _PEER_TICKS = 4
 
 _MAX_RUNNING = 32
 _MAX_WAITING = 100_000
-# A node stops reading a link that has 64 unanswered queries.
+# The most unanswered queries on one link. It stays below 64, at which a node stops reading the link.
 _MAX_PER_LINK = 48
 
 
 @dataclass(slots=True)
 class _Progress:
-    """The values of a link's `changes` at its last `SYNC` and at the last confirmed one, and its unanswered queries."""
+    """For one link: how many room changes a `SYNC` was sent for, how many are confirmed, and its unanswered queries."""
 
     requested: int = 0
     confirmed: int = 0
@@ -48,14 +49,14 @@ class _Call:
     since: int
     results: "list[Future[Json]]" = field(default_factory=list)
     changes: dict[Link, int] = field(default_factory=dict)
-    """The changes that the result must include."""
+    """For each link, the count of room changes that its node must have applied for the result to be current."""
     tried: set[Link] = field(default_factory=set)
     unanswered: int = 0
     failure: StarlingError | None = None
 
 
 class Queries:
-    """The caller holds the worker's lock."""
+    """Schedules the `count` and `presence` queries. The caller holds the worker's lock."""
 
     def __init__(self, links: Links) -> None:
         self._links = links
@@ -98,7 +99,10 @@ class Queries:
             self._send(due)
 
     def _next_due(self) -> _Call | None:
-        """A query waits for an equal one that is running, at most until the next tick, and collects calls meanwhile."""
+        """The next waiting query that may start.
+
+        One that equals a running query waits for it, at most until the next tick, so that more calls can share it.
+        """
         for call in self._waiting.values():
             if self._age(call) or all(each.query != call.query for each in self._running):
                 return call
@@ -108,7 +112,7 @@ class Queries:
         del self._waiting[call.query]
         self._running.append(call)
         if self._age(call) > 1:
-            # It has waited behind a burst of other queries, which is no failure of a node.
+            # Restart the query's timeout, because it has only waited behind other queries, and no node was slow.
             call.since = self._ticks
         for link in self._links:
             progress = self._of(link)
@@ -161,7 +165,7 @@ class Queries:
         self._links.requests.send(link, request, frame, on_reply, Until.LINK_END)
 
     def _finish(self, call: _Call, outcome: Json | StarlingError) -> None:
-        """Only the first outcome counts."""
+        """Completes all calls that share the query. If it has already finished, this does nothing."""
         if call in self._running:
             self._running.remove(call)
         elif self._waiting.get(call.query) is call:

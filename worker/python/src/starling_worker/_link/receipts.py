@@ -13,7 +13,7 @@ from .requests import new_future
 @dataclass
 class _Block:
     receipts: "list[Future[None]]" = field(default_factory=list)
-    # A task that the block starts inherits its context, and can outlive it.
+    # False once the `stored` block has ended. A task started in the block inherits its context, and can outlive it.
     is_open: bool = True
 
 
@@ -22,7 +22,7 @@ _block: ContextVar[_Block | None] = ContextVar("starling_stored", default=None)
 
 @contextmanager
 def collect_receipts() -> "Iterator[list[Future[None]]]":
-    """Collects the receipts that the calling thread or task issues."""
+    """Collects a future for the storage of each event that the calling thread or task emits to a history room."""
     block = _Block()
     token = _block.set(block)
     try:

@@ -1,6 +1,7 @@
-"""Tracks the removals that the nodes have announced: the bulk joins, leaves and disconnects of other senders.
+"""Tracks "removals": the bulk joins, leaves and disconnects of other workers and emitters, as announced by the nodes.
 
-The worker lists them in a stamp before its next operation, and a node applies that operation only after them.
+The worker lists them in a "stamp" (an `AFTER` frame) before its next operation, and a node applies that operation only
+after them.
 
 Invariant: a stamp lists only removals that were announced before its operation was issued, so no two stamps wait for
 each other.
@@ -12,7 +13,7 @@ from typing import NamedTuple
 
 from .._wire import outgoing
 
-# How long a removal is still listed for a new link. The nodes use the same time.
+# For how long another worker's bulk join, leave or disconnect is still listed to a new link, as on the nodes.
 _NAMED_SECONDS = 600
 _MAX_SENDERS = 1024
 
@@ -25,7 +26,7 @@ class _Removal(NamedTuple):
 
 class Removals:
     def __init__(self) -> None:
-        # The last removal of each sender, oldest first.
+        # The last bulk join, leave or disconnect of each other worker or emitter, oldest first.
         self._latest: dict[int, _Removal] = {}
         self._version = 0
         self._stamped = 0
@@ -45,12 +46,18 @@ class Removals:
                 del self._latest[next(iter(self._latest))]
 
     def take_stamp(self) -> bytes:
-        """The stamp that the next operation needs. It is empty if nothing is new."""
+        """Returns the `AFTER` frame to send before the next operation, or no bytes if none is needed.
+
+        It lists the bulk joins, leaves and disconnects that the nodes have announced since the last call.
+        """
         stamped, self._stamped = self._stamped, self._version
         return self._since(stamped) if stamped < self._version else b""
 
     def whole_stamp(self) -> bytes:
-        """A stamp of all recent removals, which replaces the earlier stamps on a new link."""
+        """Returns an `AFTER` frame of all recently announced bulk operations.
+
+        On a new link it replaces the earlier ones.
+        """
         oldest = time.monotonic() - _NAMED_SECONDS
         self._latest = {sender: each for sender, each in self._latest.items() if each.noted_at >= oldest}
         return self._since(0)

@@ -15,7 +15,7 @@ T = TypeVar("T")
 OnReply = Callable[[Reply | StarlingError], None]
 OnAck = Callable[[Packet], object]
 
-# python-socketio keeps a callback forever, but a node needs a limit for a client of another worker.
+# How long a broadcast's acks are awaited. python-socketio would wait for ever, but a node needs a limit.
 ACK_SECONDS = 600
 # How long an expected ack prevents the replacement of a link: the default timeout of `call`. Later acks are rare.
 _PROMPT_ACK_SECONDS = 60
@@ -28,7 +28,7 @@ class Until(IntEnum):
 
     SILENCE = auto()
     FAILOVER = auto()
-    """The node is silent, and another one can take the request."""
+    """The request fails once its node is silent and another node can take it."""
     LINK_END = auto()
 
 
@@ -50,7 +50,7 @@ class Requests:
         return self._last_id
 
     def expect(self, link: Link, request: int, on_reply: OnReply, until: Until) -> None:
-        """`on_reply` is called exactly once: with the reply, the node's error, or the loss of the link."""
+        """Registers `on_reply`, which is called exactly once: with the reply, an error, or the loss of the link."""
         self._replies[link, request] = on_reply, until
 
     def send(self, link: Link, request: int, frame: bytes, on_reply: OnReply, until: Until) -> None:
@@ -77,7 +77,7 @@ class Requests:
             waiting[0](outcome)
 
     def abandon(self, link: Link, reached: Until) -> None:
-        """Fails the link's requests that wait no longer than `reached`, in the order of issue."""
+        """Fails the link's pending requests whose `until` is at most `reached`, in the order of issue."""
         for key in [key for key, (_, until) in self._replies.items() if key[0] is link and until <= reached]:
             on_reply, _ = self._replies.pop(key)
             on_reply(StarlingError(LINK_LOST, f"the node at {link.address} did not reply"))
@@ -109,6 +109,6 @@ class Requests:
         return entry[1] if entry else None
 
     def expire_acks(self, now: float) -> None:
-        # Insertion order is deadline order.
+        # Only the oldest entries can have expired, because insertion order is deadline order.
         while self._acks and self._acks[oldest := next(iter(self._acks))][0] <= now:
             del self._acks[oldest]

@@ -1,4 +1,6 @@
-"""Replaces a link that has fallen back to TCP with a carried link again, because only those keep causal order.
+"""Replaces a link that has fallen back to TCP with a "carried" link again, because only those keep causal order.
+
+A carried link is tunnelled through this instance's own node.
 
 Invariant: the TCP link ends only when the carried link is open and nothing can be lost: the TCP link has never had a
 client, no request on it awaits a response, and the backlog has every operation that its node has not confirmed.
@@ -12,10 +14,11 @@ from .connector import Connector
 from .link import Link
 from .links import Links
 
-# The delay before the first dial: 1 s. It doubles, up to about 4 min, each time a carried link soon falls back again.
+# The delay before the first attempt to replace a TCP link with a tunnel through this instance's node: 1 s. It doubles,
+# up to about 4 min, each time such a tunnel soon falls back to TCP again.
 _FIRST_WAIT_TICKS = 4
 _MAX_WAIT_TICKS = 1024
-# A carried link that has not fallen back for this long counts as stable, which resets the delay: 1 min.
+# A tunnelled link that has not fallen back to TCP for this long (1 min) counts as stable, which resets that delay.
 _LASTING_TICKS = 240
 # Each dial that fails adds a second to the time before the next, up to 10 s.
 _RETRY_TICKS = 4
@@ -31,7 +34,7 @@ class _Attempt:
 
 
 class Returns:
-    """The caller holds the worker's lock."""
+    """Replaces TCP links with tunnels through this instance's node again. The caller holds the worker's lock."""
 
     def __init__(self, links: Links, connector: Connector) -> None:
         self._links = links
@@ -39,7 +42,8 @@ class Returns:
         self._ticks = 0
         self._attempts: dict[Link, _Attempt] = {}
         self._dials: dict[Link, tuple[CarriedLink, _Attempt]] = {}
-        # For each node, the tick at which its link last became a carried one again, and the delay before that attempt.
+        # For each node, the tick at which a tunnelled link last replaced its TCP link, and the delay before that
+        # attempt.
         self._recent: dict[object, tuple[int, int]] = {}
 
     def tick(self) -> None:

@@ -19,11 +19,11 @@ _TAG_BYTES = 32
 
 
 class OtherSecretError(ConnectionError):
-    """A worker port has a certificate that this process's key has not signed."""
+    """A node's certificate was not signed with this process's key, as if the node has another cluster secret."""
 
 
 def context_at(address: Address, configured: ssl.SSLContext | None) -> ssl.SSLContext | None:
-    """The context for one connection. Call `verify` before sending anything."""
+    """The TLS context for a connection to `address`. Call `verify` after the handshake, before sending anything."""
     if not address.is_worker_port:
         return configured
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -33,7 +33,10 @@ def context_at(address: Address, configured: ssl.SSLContext | None) -> ssl.SSLCo
 
 
 def verify(address: Address, key: str | None, session: "ssl.SSLObject | ssl.SSLSocket") -> None:
-    """The certificate of a worker port ends in two tags over its other bytes, one for each secret of a rotation."""
+    """Checks that the node at a worker port shares this worker's secret.
+
+    Its certificate ends in two authentication tags over its other bytes, one for each secret of a rotation.
+    """
     if not address.is_worker_port:
         return
     certificate = session.getpeercert(True) or b""
@@ -50,7 +53,10 @@ def context_for(seed: Address, given: ssl.SSLContext | None) -> ssl.SSLContext |
 
 
 def server_name(address: Address, seeds: Iterable[Address]) -> str:
-    """Certificates rarely list addresses, so a node that is dialed by its address must prove the first seed's name."""
+    """The name that a node's certificate must have.
+
+    For an IP address it is the first host name among the seeds, if any, because certificates rarely list addresses.
+    """
     return next((each.host for each in (address, *seeds) if each.is_name), address.host)
 
 
@@ -73,7 +79,7 @@ def explain(error: OSError) -> StarlingError | None:
 
 
 class TlsStream:
-    """One thread may read while another writes, which is not safe with `ssl.SSLSocket`.
+    """A TLS stream that one thread may read while another writes, which is not safe with `ssl.SSLSocket`.
 
     The lock covers OpenSSL's state, and is never held during I/O. Output that a read causes is sent by the next write.
     """

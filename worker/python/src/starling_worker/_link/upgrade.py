@@ -11,7 +11,7 @@ _OLDEST_REVISION = 7
 
 
 class Accepted(NamedTuple):
-    """The node's number in a 101 response, and the bytes after that."""
+    """A 101 response: the node's number, and the bytes that were received after the response."""
 
     node: int
     rest: bytes

@@ -1,9 +1,9 @@
 """Tracks the tasks, timers and threads that an event handler has started.
 
-After the handler has joined a room, one of them may still finish a check and remove the socket, so the room's replay
-waits for them.
+After the handler has joined a socket to a room, one of them may still fail an authorization check and remove the
+socket. The room's stored events are therefore replayed to the socket only after they have finished.
 
-Invariant: nothing is tracked in an application without replays.
+Invariant: nothing is tracked in an application without such replays.
 """
 
 import asyncio
@@ -19,9 +19,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 
-# A handler may run for as long as its socket is connected, so one that is older than this is not waited for.
+# The age above which a running handler no longer delays the replay of a room's stored events. A limit is needed because
+# a handler may run for as long as its socket is connected.
 HANDLER_SECONDS = 10
-# For how long after a join the handler's pending tasks, timers and threads can delay the replay.
+# For how long after a join the handler's pending tasks, timers and threads can delay the room's replay.
 BEGUN_SECONDS = 2
 # The most tasks, timers and threads that are tracked for one handler. Beyond that, the oldest are dropped.
 _BEGUN_MAX = 512

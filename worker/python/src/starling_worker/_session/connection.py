@@ -31,7 +31,7 @@ class Admission(Enum):
     PENDING = auto()
     """The connect handler is running, and the node does not have the socket yet."""
     EARLY = auto()
-    """The connect handler is running, and a history join or a query has admitted the socket."""
+    """The connect handler is still running, but a history join or a query has made the node admit the socket."""
     DONE = auto()
 
 
@@ -47,9 +47,12 @@ class Recoverable:
 
     claim: int
     pid: str | None = field(repr=False)
-    """The private id, which is a secret. A resumed socket has none, because its CONNECT packet is not written."""
+    """The secret id with which the client recovers.
+
+    None for a resumed socket, whose client gets no new CONNECT packet.
+    """
     last: int = 0
-    """The position of the last `EMIT`."""
+    """The sequence number of the last `EMIT` frame for this socket."""
     last_at_pong: int = 0
     changes: int = 0
     """The number of joins and leaves that were sent to the socket's node."""
@@ -57,26 +60,29 @@ class Recoverable:
     """The events for a new socket that wait for its admission, each with whether it requests an ack."""
     unconfirmed: list[Emitted] = field(default_factory=list)
     size: int = 0
-    """The bytes in those two lists."""
+    """The total size in bytes of `early` and `unconfirmed`."""
     in_transit: bool = False
-    """The `ADMIT` of a recovered socket may still cross the close of its connection."""
+    """Whether the node has yet to confirm a recovered socket's `ADMIT`, and so may have closed its connection first."""
     parked: bool = False
     """The socket has disconnected, and its client can recover the session."""
 
 
 class Snapshot(NamedTuple):
-    """A released connection as it was before its disconnect handlers ran."""
+    """A connection that was released to another worker, as it was before its disconnect handlers ran."""
 
     environ: dict[str, Any]
     sessions: dict[str, Any]
     sockets: dict[str, tuple[str, list[Hashable]]]
-    """The id and the rooms, by namespace."""
+    """Each socket's id and rooms, by namespace."""
     parks: list[Callable[[], None]]
-    """Functions that send each socket's `PARK`. They run if the connection ends before the node reads the release."""
+    """Functions that store each socket's session for recovery.
+
+    They run if the connection ends before its node has read the release.
+    """
 
 
 class Scope:
-    """The context variables of one connection. Two threads cannot be in a context at once, so they take the lock."""
+    """The context variables of one connection, with a lock, because two threads cannot be in one context at once."""
 
     __slots__ = ("context", "lock")
 
@@ -93,7 +99,7 @@ class Socket:
     admission: Admission = Admission.PENDING
     early_rooms: list[Hashable] = field(default_factory=list)
     early_events: Sequence[tuple[str | None, Packet]] = ()
-    """The broadcasts from before the socket's admission, each with its room. They are sent after that room's replay."""
+    """The broadcasts during the connect handler, each with its room. They are sent after that room's stored events."""
     later_events: Sequence[tuple[Sequence[str] | None, Packet]] = ()
     """The other events since the first of `early_events`, which are sent after the admission.
 
@@ -102,12 +108,15 @@ class Socket:
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None
-    """What the last `SAVE` contained."""
+    """The session state that was last sent to the node in `SAVE`."""
     kicked: bool = False
     """The application disconnected the socket while it was being restored."""
     recoverable: Recoverable | None = None
     identity: Identity | None = None
-    """None if it was never named. A restored socket gets its saved identity at its admission."""
+    """The user from `identify`, or None if that was never called.
+
+    A restored socket gets its saved one at its admission.
+    """
 
     @property
     def declined(self) -> bool:
@@ -125,45 +134,54 @@ class Socket:
 
 @dataclass(eq=False, slots=True)
 class Connection:
-    """The application receives the frames in `inbox` one at a time; `running` is set while a job does that."""
+    """One client's Engine.IO connection.
+
+    The application receives the frames in `inbox` one at a time; `running` is set while a task or thread does that.
+    """
 
     link: Link
     conn: int
     eio_sid: str
     upgraded: bool
     stand_in: bool = False
-    """The node has no sockets for it here: it is a trial, or it runs the last disconnect handlers of a moved client."""
+    """Whether this is a temporary connection without sockets on the node.
+
+    It serves a trial run of the connect handler, or the last disconnect handlers of a client that was moving.
+    """
     scope: Scope = field(default_factory=Scope)
     has_cause: bool = False
-    """The node has sent `CAUSE`, so it is about to close it."""
+    """Whether the node has sent `CAUSE`, and so is about to close the connection."""
     ended: bool = False
-    """The node has closed it. The inbox can still have earlier frames."""
+    """Whether the node has closed the connection. The inbox can still have earlier frames."""
     closing: bool = False
     running: bool = False
     inbox: deque[Queued] = field(default_factory=deque)
     sockets: dict[str, Socket] = field(default_factory=dict)
     sessions: dict[str, Any] = field(default_factory=dict)
     handlers: int = 0
-    """The number of event handlers that run outside the job."""
+    """The number of this connection's event handlers that are running in tasks or threads of their own."""
     last_start: float = 0
-    """When the newest of those was started."""
+    """When the newest event handler with its own task or thread was started."""
     handler_starts: list[float] = field(default_factory=list)
-    """When each running handler was started, inside the job or outside."""
+    """The start time of each running handler of this connection."""
     last_join: float | None = None
-    """When a join was last announced for a replay, until `SETTLED` is sent."""
+    """When a socket last joined a room whose stored events are replayed. None once `SETTLED` lets the replay begin."""
     awaits_save: bool = False
     """Whether to save the session when the running handlers end, because of a join, a leave or an emit."""
     restoring: Restore | None = None
     """Set while the connect handler of a resumed or recovered socket runs."""
     saved_identity: Identity | None = None
-    """The identity in the state of that socket."""
+    """The user in the saved state of the socket that is being resumed or recovered."""
     declined: bool = False
-    """That handler has named another user than the saved one, so the client must not get the session."""
+    """Whether the connect handler has identified another user than the saved one, so the client must not recover."""
     next_recoverable: Recoverable | None = None
-    """The session of the socket that the current CONNECT packet creates."""
+    """The recovery state for the socket that the current CONNECT packet creates."""
     cookie_session: CookieSession | None = None
     unchecked: Json | None = None
-    """The handshake of a connection that has moved here, until its first socket shows whether middleware must run."""
+    """The unchecked handshake of a connection that has moved here.
+
+    Its first socket's saved state shows whether the middleware must run again.
+    """
     additions: str | None = None
     """What HTTP middleware has changed in the request, if that can be saved."""
     environ_size: int = 0
@@ -171,27 +189,27 @@ class Connection:
     added_entries: frozenset[str] = frozenset()
     """The names of the environ entries that event handlers have added, on this worker or an earlier one."""
     holds: Sequence[tuple[str, Hold]] = ()
-    """The keys of `workers.route_by` that it has claimed, each with its namespace, or with "" for all."""
+    """The `workers.route_by` keys that the connection has claimed, each with its namespace, or with "" for all."""
     last_handler: threading.Event | None = None
     """The newest handler thread sets this when it finishes."""
     resumed: bool = False
     extra_turns: int = 0
-    """How often an event has waited for the previous handler beyond the usual head start."""
+    """How many short waits for the previous handler thread this connection has used beyond the usual ones."""
     release: tuple[Release, float] | None = None
-    """The `RELEASE` that has no reply yet, and the time of its arrival."""
+    """The node's unanswered request to release the connection to another worker, and the time of its arrival."""
     released: bool = False
     snapshot: Snapshot | None = None
     unplaced: bool = False
-    """It has been released, and no worker can take it now."""
+    """Whether the connection was released for a move, and no other worker can take it yet."""
 
     @property
     def is_ending(self) -> bool:
         return bool(self.has_cause or self.ended or self.link.failure)
 
 
-# The sockets whose disconnect handlers run in this context although their sessions go on.
+# The sockets whose disconnect handlers run in this context, although their sessions will be resumed or recovered.
 released_sids: ContextVar[frozenset[str]] = ContextVar("released_sids", default=frozenset())
 # The socket whose connect handler runs in this context.
 connecting_sid: ContextVar[str | None] = ContextVar("connecting_sid", default=None)
-# The stand-in connection whose handlers run in this context.
+# The temporary connection, as for a trial run of the connect handler, whose handlers run in this context.
 current_stand_in: ContextVar[Connection | None] = ContextVar("current_stand_in", default=None)

@@ -1,4 +1,7 @@
-"""The connections that have ended while their handlers still run. Their keys stay held, and `close` waits for them."""
+"""The connections that have ended while their handlers still run.
+
+The worker keeps their `workers.route_by` keys meanwhile, and `close` waits for them.
+"""
 
 import time
 
@@ -6,7 +9,7 @@ from .._link.keys import Keys
 from .._link.link import Link
 from .connection import Connection
 
-# A handler can run for ever, so the worker waits only this long after its start.
+# The longest wait for a handler of an ended connection, counted from the handler's start, since it can run for ever.
 _HANDLER_SECONDS = 10
 
 
@@ -22,7 +25,10 @@ class Endings:
         return (link, conn) in self._ended
 
     def add(self, connection: Connection) -> None:
-        """The connection's job must be running or about to start, and calls `check` at its end."""
+        """Records an ended connection.
+
+        Its task or thread must be running or about to start, and calls `check` at its end.
+        """
         self._ended.setdefault((connection.link, connection.conn), (connection, time.monotonic()))
 
     def check(self, connection: Connection) -> None:

@@ -10,9 +10,9 @@ from .sockets import Sockets
 
 
 class _EngineSocket:
-    # The entry in `eio.sockets` is removed when the connection has ended.
+    # Always false, because the worker itself removes this socket from `eio.sockets` when the connection has ended.
     closed = False
-    # Engine.IO's service task checks the heartbeat of each socket that is not closing. Here the node does that.
+    # Always true, so that Engine.IO's service task skips this socket's heartbeat, which the node checks instead.
     closing = True
 
     def __init__(self, server: Any, connection: Connection, sockets: Sockets) -> None:

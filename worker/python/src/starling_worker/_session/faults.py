@@ -13,7 +13,7 @@ from .connection import Connection
 from .sockets import Sockets
 
 _NAME_LENGTH_MAX = 100
-# Clients choose these names, so one report has only so many.
+# The most names of unhandled events in one report. The limit is needed because clients choose these names.
 _UNHANDLED_NAMES_MAX = 16
 _OWN_EVENTS = ("connect", "disconnect")
 _STOCK_PACKAGES = ("socketio.", "flask_socketio.")
@@ -32,7 +32,10 @@ def report_exception(lock: Lock, connection: Connection, event: str, error: Exce
 
 
 class Faults:
-    """`args` are those of `Server._trigger_event` after the event, so they begin with the namespace and the sid."""
+    """Reports failed and unhandled events to the nodes.
+
+    `args` are the arguments of `Server._trigger_event` after the event, so they begin with the namespace and the sid.
+    """
 
     def __init__(self, server: Any, sockets: Sockets) -> None:
         self._server = server
@@ -40,7 +43,7 @@ class Faults:
         self._unhandled: defaultdict[Link, Counter[str]] = defaultdict(Counter)
 
     def note_exception(self, event: str, args: tuple[Any, ...], error: Exception) -> None:
-        # The server catches some exceptions of a connect handler, so the step that connects reports the others.
+        # Skip connect handlers, because the server catches some of their exceptions. `Steps.connect` reports the rest.
         if event != "connect" and (connection := self._connection(args)):
             report_exception(self._sockets.lock, connection, event, error)
 
@@ -52,7 +55,10 @@ class Faults:
             counts[name if name in counts or len(counts) < _UNHANDLED_NAMES_MAX else ""] += 1
 
     def is_ignored_by_class(self, event: object, args: tuple[Any, ...]) -> bool:
-        """A class-based namespace without a method for an event returns `None`, as a handler may do."""
+        """Whether a class-based namespace has no method for the event.
+
+        It then returns `None`, just as a handler may.
+        """
         if not args or not isinstance(event, str):
             return False
         instance, _ = self._server._get_namespace_handler(args[0], ())
@@ -64,7 +70,7 @@ class Faults:
         )
 
     def send_unhandled(self) -> None:
-        """The caller must hold the lock."""
+        """Reports the counts of events without a handler to the nodes. The caller must hold the worker's lock."""
         for link, counts in self._unhandled.items():
             link.send(outgoing.timings({"unhandled": [*counts.items()]}))
         self._unhandled.clear()

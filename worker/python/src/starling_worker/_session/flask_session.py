@@ -11,21 +11,21 @@ from collections.abc import Mapping
 from typing import Any
 
 APP = "flask.app"
-# The entry of the environ in which Flask-SocketIO keeps a connection's copy.
+# The environ key under which Flask-SocketIO keeps a connection's copy of `flask.session`.
 COPY = "saved_session"
 
-# Server-side sessions have this entry from the start.
+# A key that is ignored in comparisons, because server-side sessions have it even when they are empty.
 _PERMANENT = "_permanent"
 _LOGIN_USER = "_user_id"
 
 
 def copy_environ(environ: Mapping[str, Any]) -> dict[str, Any]:
-    """A copy with its own `flask.session`."""
+    """Copies an environ, and also its `flask.session`, so that changes to one session do not affect the other."""
     return {name: copy.copy(value) if name == COPY else value for name, value in dict(environ).items()}
 
 
 class CookieSession:
-    """What the handshake's cookie opens now. The constructor runs application code."""
+    """The Flask session that the handshake's cookie leads to now. The constructor runs application code."""
 
     __slots__ = ("_has_cookie", "_is_remembered", "_values", "digests")
 
@@ -46,7 +46,10 @@ class CookieSession:
         return not self.digests and (self._has_cookie if earlier is None else bool(earlier))
 
     def merge(self, saved: Mapping[Any, Any], earlier: Mapping[str, str] | None) -> Any:
-        """The saved copy, with the changes that a server-side session has had since `earlier`."""
+        """Returns the `saved` Flask session, updated from the cookie's session.
+
+        Only the entries that have changed there since the digests `earlier` were taken are updated.
+        """
         merged = dict(saved)
         if earlier is not None:
             for name in {*saved, *self._values}:
@@ -55,6 +58,6 @@ class CookieSession:
                     if name in self._values:
                         merged[name] = self._values[name]
         if self._is_remembered and _LOGIN_USER not in self._values:
-            # Flask-Login has copied the user from its own cookie, and now checks that one again.
+            # Drop the user that Flask-Login took from its remember-me cookie, so that it checks that cookie again.
             merged.pop(_LOGIN_USER, None)
         return importlib.import_module("flask_socketio")._ManagedSession(merged)

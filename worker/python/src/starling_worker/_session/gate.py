@@ -15,15 +15,18 @@ from .._base.lock import Lock
 from .._link.requests import new_future
 from .connection import Scope
 
-# Other connections are held until the first tick after `_ONCE_SECONDS`. After a burst, they are held for a share of the
-# time.
+# During a join or a leave, other connections' packets are delayed until the first tick after `_ONCE_SECONDS` at most.
+# Once these delays add up to `_BURST_SECONDS`, they may take only `_SHARE` of the time.
 _ONCE_SECONDS = 0.25
 _BURST_SECONDS = 1.0
 _SHARE = 0.1
 
 
 class Gate:
-    """A scope stands for its connection. Callers wait for each future that a method yields, without the lock."""
+    """Delays clients' packets while a handler awaits a join or a leave.
+
+    A `Scope` identifies a connection. Callers wait for each future that a method yields, without the worker's lock.
+    """
 
     def __init__(self, lock: Lock) -> None:
         self._lock = lock
@@ -56,7 +59,11 @@ class Gate:
             yield hold
 
     def before_handler(self, scope: Scope) -> "Iterator[Future[None]]":
-        """Another handler can have begun to wait since this one's packet passed. Later packets stay behind it."""
+        """Yields the futures to wait for before a handler starts.
+
+        Another handler may have begun a join or a leave since this handler's packet was let through. The connection's
+        later packets wait too, to keep their order.
+        """
         if self._all:
             with self._holding(scope):
                 while hold := self._all:
@@ -87,7 +94,10 @@ class Gate:
             hold.set_result(None)
 
     def _account(self, rate: float) -> float:
-        """Adds the time since the last call to the budget, at this rate, and returns the budget."""
+        """Updates and returns the seconds for which all connections may still be delayed.
+
+        `rate` is their gain per second.
+        """
         since, self._budget_at = self._budget_at, time.monotonic()
         self._budget = min(_BURST_SECONDS, self._budget + max(-2 * _ONCE_SECONDS, rate * (self._budget_at - since)))
         return self._budget

@@ -1,4 +1,6 @@
-"""Announces the joins that get a replay, and reports when the handlers that could still undo them have finished.
+"""Announces the joins at which a node replays a room's stored events to the socket.
+
+The node waits until this module reports that the handlers that could still undo the join have finished.
 
 The caller holds the worker's lock, except for `begin_handler`.
 """
@@ -20,11 +22,15 @@ _EARLY_BYTES = 4 << 20
 class LateJoins:
     def __init__(self, rules: StorageRules) -> None:
         self._rules = rules
-        # The connections that await `SETTLED`, each with its joining handlers and when their work stops counting.
+        # The connections whose node delays a replay until this worker sends `SETTLED`. Each has the handlers that
+        # joined a room, with the time after which their background work is ignored.
         self._unsettled: dict[Connection, dict[Handler, float]] = {}
 
     def announce(self, socket: Socket, room: str | None) -> None:
-        """Must precede the frame that makes the socket a member. The room None stands for the namespace."""
+        """Notifies the node of a join at which it replays the room's stored events.
+
+        Call it before sending the frame that makes the socket a member. The room None stands for the namespace.
+        """
         connection, early = socket.connection, [packet for name, packet in socket.early_events if name == room]
         if not early and (room == socket.sid or not self._rules.replays(room)):
             return
@@ -38,7 +44,10 @@ class LateJoins:
         self._settle(connection)
 
     def begin_handler(self, connection: Connection) -> Handler:
-        """The caller makes the result the `current_handler`, and passes it to `end_handler`."""
+        """Records a handler's start.
+
+        The caller makes the result the `current_handler`, and passes it to `end_handler`.
+        """
         if self._rules.has_replay:
             observe()
         handler = Handler(connection.eio_sid)
@@ -65,9 +74,10 @@ class LateJoins:
 
 
 def defer_event(socket: Socket, room: str | None, packet: Packet, *, is_stored: bool) -> bool:
-    """Keeps a broadcast for a socket in its connect handler, to follow its replay. Returns whether it did.
+    """Delays a broadcast for a socket in its connect handler until after the room's replay. Returns whether it did.
 
-    One that is not stored only has to stay behind a stored one of its room, and behind the socket's other events.
+    A broadcast that is not stored is delayed here only if it follows a stored one of its room, and the socket has no
+    `later_events`, which it would overtake.
     """
     follows = is_stored or (not socket.later_events and any(name == room for name, _ in socket.early_events))
     fits = follows and not socket.restoring and _has_space(socket.early_events)

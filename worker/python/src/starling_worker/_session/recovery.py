@@ -1,7 +1,7 @@
 """A worker's part in connection state recovery. The nodes hold the sessions and replay the missed events.
 
 Invariant: each event without an ack reaches a recoverable socket as `EMIT` or as a broadcast, so a node records it and
-appends a token. The client would take the last string of any other event for a token.
+appends a recovery offset. The client would mistake the last string of any other event for an offset.
 
 `EMIT` goes to the socket's node only. In case that node is lost, the worker keeps the events that the client may not
 have received, and copies them to another node when the socket disconnects.
@@ -21,15 +21,18 @@ from .._wire.incoming import Restore
 from .connection import Admission, Connection, Emitted, Recoverable, Socket
 from .reports import Reports
 
-# Above this total, each session keeps only its equal share of it.
+# The budget for all sessions' unconfirmed events. Above it, each session keeps only an equal share of the budget.
 _KEPT_BYTES = 16 << 20
-# The most that a client may miss.
+# The most bytes of unconfirmed events that are kept for one session.
 _SESSION_BYTES = 4 << 20
 _EARLY_BYTES = 64 << 20
 
 
 class Recovery:
-    """The caller holds the worker's lock. A socket that can neither recover nor resume gets plain writes."""
+    """Sends events and room changes so that a session can be recovered.
+
+    The caller holds the worker's lock. A socket that can neither recover nor resume gets plain writes.
+    """
 
     def __init__(self, links: Links, reports: Reports) -> None:
         self._links = links
@@ -47,7 +50,7 @@ class Recovery:
         elif has_ack or not outlives_link:
             connection.link.send(outgoing.write(connection.conn, packet))
         elif connection.link.failure or (session and (is_pending or session.parked or connection.released)):
-            # The session is not at this connection, and every node records a broadcast for it.
+            # The session is not at this connection now, so broadcast to the socket's id, which every node records.
             target = Target(socket.namespace, [socket.sid])
             self._links.send_all(outgoing.broadcast(target, 0, packet), target.rooms)
         elif session is None:
@@ -61,12 +64,14 @@ class Recovery:
     def change_room(self, socket: Socket, room: str, joins: bool, is_needless: bool = False) -> None:
         session, connection = socket.recoverable, socket.connection
         if session and (session.parked or session.in_transit or connection.is_ending):
-            # A `JOIN` or `LEAVE` that arrives after the socket's end would prevent the recovery.
+            # Use a bulk operation, because a `JOIN` or `LEAVE` that arrives after the socket's end would prevent
+            # recovery.
             bulk = outgoing.bulk_join if joins else outgoing.bulk_leave
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
         connection.link.send((outgoing.join if joins else outgoing.leave)(connection.conn, socket.namespace, room))
-        # Another node may have joins that it has not reported yet, so even a needless leave can have an effect there.
+        # Order other workers' events after a leave. Skip that only if the socket was no member and is on this
+        # instance's node: another node may have applied joins that it has not reported yet.
         if not joins and not (is_needless and connection.link.is_to_own_node):
             self._links.share_removal(connection.link, socket.namespace, socket.sid)
         self.count_change(socket)
@@ -91,14 +96,17 @@ class Recovery:
                 self.write(socket, packet, has_ack)
 
     def refused(self, socket: Socket) -> None:
-        """As on a stock server, the events of the connect handler precede the refusal."""
+        """Sends the events that a connect handler emitted before it refused the socket, as python-socketio would."""
         if socket.admission is Admission.PENDING and (session := socket.recoverable):
             socket.recoverable = None
             for packet, _ in session.early:
                 self.write(socket, packet)
 
     def confirm(self, connection: Connection) -> None:
-        """A pong replies to a ping that followed the previous pong, so the client has the events from before that."""
+        """Handles a client's pong by dropping the kept events from before its previous pong.
+
+        The client has received those, because they preceded the ping that it is answering.
+        """
         for socket in connection.sockets.values():
             if session := socket.recoverable:
                 count = bisect.bisect(session.unconfirmed, session.last_at_pong, key=lambda each: each.position)
@@ -106,7 +114,10 @@ class Recovery:
                 session.last_at_pong = session.last
 
     def park(self, socket: Socket, state: bytes) -> None:
-        """Sends the nodes the last state of a socket that is disconnecting. An empty one ends the session."""
+        """Stores the last state of a disconnecting socket on the nodes, for recovery.
+
+        An empty `state` ends the session.
+        """
         session = socket.recoverable
         if session is None or session.parked or socket.connection.released:
             return
@@ -139,7 +150,7 @@ class Recovery:
                 backup.send(outgoing.position(position) + outgoing.emit(0, socket.sid, previous, packet))
         report = session.claim, session.last, session.changes, state
         self._links.send_park(outgoing.park(socket.namespace, socket.sid, *report))
-        # After a graceful close the node keeps the socket until this frame.
+        # Count this as a room change, because after a graceful close the node keeps the socket until it gets `PARK`.
         socket.connection.link.changes += 1
 
     def _delay(self, connection: Connection, session: Recoverable, packet: Packet, has_ack: bool) -> None:

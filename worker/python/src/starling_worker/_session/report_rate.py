@@ -1,15 +1,19 @@
-"""Limits how often a worker reports one session to its backup node (see `reports`).
+"""Limits how often a worker reports one session to its backup node, which keeps a copy for recovery (see `reports`).
 
-Each report costs a withdrawal at every node, and copies of the session's events in the backup's journal.
+Each report costs a later frame to every node that withdraws it, and copies of the session's events on the backup.
 """
 
 _REPORTS_PER_SECOND = 50
-# Also the most bytes of events that are copied with one report, and the largest state that is compared for one.
+# The most bytes per second that one session may send to its backup node. It also limits the events that are copied with
+# one report, and the size of a state that is reported directly after an emit.
 BYTES_PER_SECOND = 64 << 10
 
 
 class ReportRate:
-    """Two leaky buckets, each of which holds the allowance of one second."""
+    """Limits one session's reports to its backup node, with leaky buckets for their number and their bytes.
+
+    Each bucket holds the allowance of one second.
+    """
 
     __slots__ = ("_bytes", "_counted_at", "_new_bytes", "_reports")
 
@@ -20,7 +24,7 @@ class ReportRate:
         self._counted_at = 0.0
 
     def add(self, size: int) -> None:
-        """Counts bytes toward the next report."""
+        """Adds bytes to the size of the session's next report to its backup node."""
         self._new_bytes += size
 
     def admits(self, now: float) -> bool:

@@ -19,10 +19,11 @@ from .._wire import outgoing
 from .connection import Recoverable, Socket
 from .report_rate import BYTES_PER_SECOND, ReportRate
 
-# A session is reported this many ticks after its start, its last join or leave, or its last emit above the limits.
+# A session is reported to its backup node this many ticks after its start, its last join or leave, or its last emit
+# above the rate limits.
 _QUIET_TICKS = 3
 
-# Calls `note_saved` if a socket's state has changed.
+# A function that saves a socket's state, and calls `Reports.note_saved` if the state has changed.
 SaveState = Callable[[Socket], None]
 
 
@@ -32,35 +33,36 @@ class _Status:
     session: Recoverable
     due_tick: int
     serial: int = 0
-    """That of the last report or withdrawal."""
+    """The serial number of the last frame that reported the session to its backup node, or withdrew that report."""
     is_reported: bool = False
     is_busy: bool = False
-    """Whether the worker has notified the nodes that the session has no report because it exceeds the rate limits."""
+    """Whether the nodes have been notified that the session exceeds the rate limits, and so has no current backup."""
     rate: ReportRate = field(default_factory=ReportRate)
     backup: Link | None = None
     backup_has_state: bool = False
     copied: int = 0
-    """The position of the last event that was considered for the backup."""
+    """The sequence number of the session's last event that was copied to the backup node, or skipped."""
 
     def frame(self, quiet: bool, state: bytes | None = None) -> bytes:
         counts = self.session.claim, self.session.last, self.session.changes
         return outgoing.report(self.socket.sid, self.serial, quiet, counts, state, self.is_busy)
 
 
-# The sessions that await a report, each with the position of its last emit.
+# The sessions whose backups need renewing, each with the sequence number of its last emit.
 Renewals = list[tuple[_Status, int]]
 
 
 class Reports:
-    """The caller holds the worker's lock."""
+    """Keeps a copy of each recoverable session on a second node, its backup. The caller holds the worker's lock."""
 
     def __init__(self, links: Links) -> None:
         self._open_links = links
         self._statuses: dict[Socket, _Status] = {}
         self._pending: set[_Status] = set()
-        # The sessions with an emit that `renew` has yet to consider.
+        # The sessions that have had an emit, and whose backups `renew` has yet to update.
         self._emitted: set[_Status] = set()
-        # Spreads the workers over the nodes. One worker has few backups, so that its frames share writes.
+        # A random number that selects the backup node. Workers thus spread over the nodes, while each uses few backups,
+        # so that its frames share writes.
         self._choice = secrets.randbits(16)
         # The links that have received `WELCOME`, and those of them that could serve as a backup at the last tick.
         self._links: list[Link] = []
@@ -69,14 +71,17 @@ class Reports:
         self._serial = 0
 
     def add_link(self, link: Link) -> None:
-        """The node may have missed withdrawals, and may even have recovered some of these sessions."""
+        """Adds a link, and marks all earlier session backups as outdated on its node.
+
+        The node may have missed such notices, and may even have recovered some of these sessions.
+        """
         self._links.append(link)
         for status in self._statuses.values():
             if status.serial:
                 link.send(status.frame(quiet=False))
 
     def note_saved(self, socket: Socket) -> None:
-        """Takes a socket's new state. Its session is reported from the first one on."""
+        """Records that a socket's state was saved. The first save starts the session's reports to a backup node."""
         if status := self._statuses.get(socket):
             status.backup_has_state = False
             if status.is_reported and status.backup:
@@ -86,7 +91,7 @@ class Reports:
             self._pending.add(self._statuses[socket])
 
     def note_change(self, socket: Socket) -> None:
-        """Withdraws the session's report. Call it directly after a join or a leave."""
+        """Marks the session's copy on its backup node as outdated. Call it directly after a join or a leave."""
         if status := self._statuses.get(socket):
             status.due_tick = self._ticks + _QUIET_TICKS
             if status.is_reported:
@@ -94,7 +99,11 @@ class Reports:
                 self._withdraw(status, lazy=False)
 
     def note_emit(self, socket: Socket, size: int) -> None:
-        """Call this directly after an emit. The next report waits for `renew`, as the caller may change the session."""
+        """Marks the session's copy on its backup node as outdated.
+
+        Call it directly after an emit. The copy is updated only in `renew`, because the caller may still change the
+        session.
+        """
         if status := self._statuses.get(socket):
             if status.is_reported:
                 self._pending.add(status)
@@ -107,7 +116,10 @@ class Reports:
         return [(status, status.session.last) for status in self._emitted]
 
     def renew(self, renewals: Renewals, save: SaveState) -> None:
-        """Sends a new report for each session without a further emit. The code that emitted has continued by now."""
+        """Updates the backup of each session in `renewals` that has had no further emit.
+
+        The emitting code has continued by now, so its changes to the session are included.
+        """
         for status, last in renewals:
             if status.session.last != last or status not in self._emitted:
                 continue
@@ -118,7 +130,10 @@ class Reports:
                 self._save_and_report(status, status.backup, save)
 
     def forget(self, socket: Socket, is_parked: bool) -> None:
-        """A session that is not parked has moved to another worker."""
+        """Stops backing up a session.
+
+        Unless it was stored for recovery (`is_parked`), it has moved to another worker.
+        """
         if status := self._statuses.pop(socket, None):
             self._pending.discard(status)
             self._emitted.discard(status)
@@ -151,7 +166,10 @@ class Reports:
         return others[self._choice % len(others)] if others else None
 
     def _withdraw(self, status: _Status, lazy: bool, state: bytes | None = None) -> None:
-        """Notifies the nodes that the report is outdated. With `lazy`, that may be delayed for all but the backup."""
+        """Notifies the nodes that the session's copy on its backup node is outdated.
+
+        With `lazy`, the frame may be delayed for all nodes but the backup.
+        """
         self._serial += 1
         status.serial, status.is_reported = self._serial, False
         frame = status.frame(quiet=False, state=state)
@@ -175,14 +193,17 @@ class Reports:
         self._serial += 1
         status.serial, status.is_reported, status.is_busy = self._serial, True, False
         frame = status.frame(quiet=True)
-        # The socket's own node announces every change from now on.
+        # The socket's own node gets the report too, so that it announces every later change of the session.
         status.socket.connection.link.send(frame)
         backup.send(frame if status.backup_has_state else status.frame(quiet=True, state=status.socket.state))
         status.backup_has_state = True
 
 
 def _copy_emits(status: _Status, backup: Link) -> None:
-    """Sends the backup the newest events that it lacks. A client that has missed older ones gets a new session."""
+    """Sends the backup node the session's newest events that it lacks, up to a size limit.
+
+    A client that has missed older ones cannot recover from the backup, and gets a new session.
+    """
     frames, size = [], 0
     for position, previous, packet in reversed(status.session.unconfirmed):
         size += packet.size

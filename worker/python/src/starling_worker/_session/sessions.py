@@ -12,7 +12,7 @@ from . import flask_session
 from .connection import Admission, Connection, Socket
 from .reports import Renewals, Reports
 
-# A task can keep a session and change it at any time, so each tick also compares this many idle connections.
+# How many idle connections each tick also checks for changed sessions, because a task can change one at any time.
 _SWEEP = 250
 _MAX_REPORTED = 20
 
@@ -22,7 +22,10 @@ def is_saved(connection: Connection) -> bool:
 
 
 def saved_additions(frame: Restore) -> str | None:
-    """A recovering client has a new handshake, for which the result of the old one does not count."""
+    """The HTTP middleware's saved changes to a resumed connection's request.
+
+    None for a recovering client, whose new handshake must pass the middleware itself.
+    """
     try:
         return None if frame.recovers else _state.decode(frame.state).get("request")
     except ValueError:
@@ -30,7 +33,11 @@ def saved_additions(frame: Restore) -> str | None:
 
 
 class Sessions:
-    """The caller holds the worker's lock, except for `touch`: waiting for the lock would reorder handler threads."""
+    """Saves and restores the sockets' sessions.
+
+    The caller holds the worker's lock, except for `touch`, because waiting for the lock there would reorder handler
+    threads.
+    """
 
     def __init__(self, server: Any, reports: Reports) -> None:
         self._server = server
@@ -41,7 +48,7 @@ class Sessions:
         self._notices = Notices()
 
     def touch(self, connection: Connection) -> None:
-        """Makes the next tick look for a change."""
+        """Makes the next tick check whether the connection's sessions have changed."""
         if is_saved(connection):
             self._touched.add(connection)
 
@@ -64,7 +71,10 @@ class Sessions:
         socket.connection.awaits_save = True
 
     def save(self, connection: Connection) -> None:
-        """Sends each state that has changed. What a disconnect handler does to a session is not saved."""
+        """Sends the node each session of the connection that has changed.
+
+        Changes by a disconnect handler are not saved.
+        """
         if not is_saved(connection) or connection.closing or connection.released or connection.stand_in:
             return
         if connection.link.resumes and connection.environ_size:
@@ -78,13 +88,19 @@ class Sessions:
                     self._reports.note_saved(socket)
 
     def save_after_handlers(self, connection: Connection) -> None:
-        """Saves the session once no handler runs, so that a crash cannot separate a join from the handler's record."""
+        """Saves a session after a join, a leave or an emit, once no handler runs.
+
+        Handlers often record such a change in the session, and a crash would otherwise lose that record.
+        """
         if connection.awaits_save and not connection.handlers:
             connection.awaits_save = False
             self.save(connection)
 
     def encode(self, socket: Socket) -> bytes:
-        """The state has no private id, because the nodes write it to disk. It is empty if it cannot be saved."""
+        """Encodes a socket's session for its node, or returns no bytes if it cannot be saved.
+
+        The secret recovery id is left out, because the nodes write the state to disk.
+        """
         connection = socket.connection
         saved = {"socketio": connection.sessions.get(socket.namespace, {})}
         flask = self._server.environ.get(connection.eio_sid, {}).get(flask_session.COPY)
@@ -107,7 +123,10 @@ class Sessions:
             return b""
 
     def restore(self, connection: Connection, frame: Restore) -> int | None:
-        """Returns the claim of a recoverable session. Raises `ValueError` if the client needs a new session."""
+        """Restores a socket's saved session.
+
+        Returns its claim number if it is recoverable. Raises `ValueError` if the client needs a new session.
+        """
         saved, environ = _state.decode(frame.state), self._server.environ[connection.eio_sid]
         claim: int | None = frame.claim or saved.get("claim")
         if claim is not None and not connection.link.recovers:
@@ -125,7 +144,7 @@ class Sessions:
         return claim
 
     def empty(self, socket: Socket) -> None:
-        """Removes another user's data, also from a session to which the connect handler already has a reference."""
+        """Clears another user's restored session in place, because the connect handler may hold a reference to it."""
         connection = socket.connection
         sessions = [connection.sessions.pop(socket.namespace, None)]
         if len(connection.sockets) == 1:
@@ -135,13 +154,13 @@ class Sessions:
                 session.clear()
 
     def undo_restore(self, connection: Connection, namespace: str) -> None:
-        """After a refusal the client can connect on the same transport again, perhaps as another user."""
+        """Removes a restored session after a refusal, because the client can connect again as another user."""
         connection.sessions.pop(namespace, None)
         if not connection.sockets:
             self._server.environ.get(connection.eio_sid, {}).pop(flask_session.COPY, None)
 
     def has_entries(self, connection: Connection) -> bool:
-        """Whether the connect handler of a resumed socket has set again what event handlers had put in its environ."""
+        """Whether a resumed connection's environ again has the entries that handlers added on an earlier worker."""
         lost = connection.added_entries.difference(self._server.environ.get(connection.eio_sid, ()))
         for name in sorted(lost - self._reported)[: _MAX_REPORTED - len(self._reported)]:
             self._reported.add(name)
@@ -149,7 +168,10 @@ class Sessions:
         return not lost
 
     def _note_additions(self, connection: Connection) -> None:
-        """Finds the entries that event handlers have put in the environ. Frameworks give theirs a dotted name."""
+        """Records the entries that event handlers have put in the environ.
+
+        Dotted names are skipped as those of frameworks.
+        """
         environ = self._server.environ.get(connection.eio_sid, {})
         if len(environ) <= connection.environ_size:
             return

@@ -1,10 +1,10 @@
 """This worker's sockets: their admission to a node, their rooms, and the packets that are addressed to one of them.
 
-python-socketio's manager holds the room tables. A change of those tables and the frame that reports it happen under
-one lock, so that the nodes see changes in the same order as the worker.
+python-socketio's manager holds the room tables. A change of those tables and the frame that reports it happen under one
+lock, so that the nodes see changes in the same order as the worker.
 
-The socket of a stand-in connection is only in the manager's tables, and is never admitted. To all code but its own
-handlers, its id is that of another worker's socket.
+A stand-in is a temporary connection, as for a trial run of the connect handler. Its socket is only in the manager's
+tables, and is never admitted. All code but its own handlers treats its id as that of another worker's socket.
 """
 
 import contextlib
@@ -64,7 +64,7 @@ class Sockets:
         return socket if socket and socket.namespace == namespace else None
 
     def find_own(self, sid: Hashable, namespace: str) -> Socket | None:
-        """As `find`, but the handlers of a stand-in find that."""
+        """As `find`, but the handlers of a temporary (stand-in) connection also find that connection's own socket."""
         return self._own_stand_in(sid, namespace) or self.find(sid, namespace)
 
     def check_namespace(self, sid: Hashable, namespace: str) -> None:
@@ -72,7 +72,7 @@ class Sockets:
             raise StarlingError("not_connected", f"{sid!r} is not in {namespace}: pass namespace={socket.namespace!r}")
 
     def is_taken(self, sid: str, namespace: str) -> bool:
-        """Whether the manager has the id, so that no other socket can get it."""
+        """Whether a socket in python-socketio's manager, including a temporary one, already has this id."""
         return (sid, namespace) in self._stand_ins or self.find(sid, namespace) is not None
 
     def was_released(self, sid: Hashable) -> bool:
@@ -88,7 +88,7 @@ class Sockets:
         return socket.sid in self._server.manager.rooms.get(socket.namespace, {}).get(room, ())
 
     def nodes_know(self, room: Hashable) -> bool:
-        """Whether the room's name selects the same sockets of this worker as python-socketio's tables do."""
+        """Whether the nodes, which know a room only by a string, select the same sockets here as python-socketio."""
         return room is None or isinstance(room, str) or (has_one_name(room) and not self._has_aliases)
 
     def add(self, sid: str, namespace: str, eio_sid: str) -> None:
@@ -122,7 +122,7 @@ class Sockets:
                     self._released.popitem(last=False)
 
     def park(self, connection: Connection) -> None:
-        """Lets the client of a connection that has ended recover its sessions."""
+        """Stores the sessions of a connection that has ended on the nodes, so that its client can recover them."""
         for socket in connection.sockets.values():
             if socket.recoverable and not socket.parked:
                 self.recovery.park(socket, self.sessions.encode(socket))
@@ -150,7 +150,8 @@ class Sockets:
             if socket and socket.declined:
                 return
             if socket and packet.packet_type == CONNECT:
-                # The missed events follow the admission, so even with `always_connect` the handler decides first.
+                # Admit a recovering socket only after its connect handler, even with `always_connect`, because the node
+                # then sends the missed events.
                 if not (socket.restoring and socket.restoring.recovers):
                     self.admit(socket)
             elif socket and packet.packet_type in (CONNECT_ERROR, DISCONNECT):
@@ -193,7 +194,7 @@ class Sockets:
             self._has_aliases |= not has_one_name(room)
             socket, is_old = self.find_own(sid, namespace), sid in released_sids.get()
             is_needless = socket is not None and not self.is_member(socket, room)
-            # A task that a disconnect handler has started must not change the socket's successor.
+            # Skip this if a task of the old socket's disconnect handler would change a new socket with the same id.
             if socket and not (is_old and self._server.manager.is_connected(sid, namespace)):
                 self._server.manager.basic_leave_room(sid, namespace, room)
             # On the node a socket stays in its own room: `skip_sid` and other workers address it by that room.
@@ -206,7 +207,10 @@ class Sockets:
 
     @contextlib.contextmanager
     def applying(self, sid: str, namespace: str) -> "Iterator[Future[None] | None]":
-        """Yields a future for when the node has applied a socket's joins and leaves, is silent or is gone."""
+        """Yields a future that completes when the node has applied a socket's joins and leaves, is silent or is gone.
+
+        Yields None if there is nothing to wait for.
+        """
         with self.lock:
             socket, applied = self.find(sid, namespace), None
             if socket and socket.admission is not Admission.PENDING and not socket.parked:
@@ -232,14 +236,15 @@ class Sockets:
             if socket and socket.parked:
                 self._send_for_remote(sid, namespace, outgoing.bulk_disconnect)
             if socket is None and (leaving := self._leaving.get((sid, namespace))):
-                # Until `RELEASED` the node leaves it to this worker to disconnect the socket.
+                # The socket is moving to another worker, but until `RELEASED` is sent only this worker can disconnect
+                # it.
                 self.send_packet(leaving.eio_sid, self._server.packet_class(DISCONNECT, namespace=namespace))
             elif socket is None:
                 self._send_for_remote(sid, namespace, outgoing.bulk_disconnect)
             elif self._server.manager.is_connected(sid, namespace):
                 return True
             elif socket.restoring:
-                # python-socketio cannot disconnect a socket during its connect handler.
+                # Defer the disconnect, because python-socketio cannot disconnect a socket during its connect handler.
                 socket.kicked = True
             elif socket.connection.released:
                 self.send_packet(socket.connection.eio_sid, self._server.packet_class(DISCONNECT, namespace=namespace))
@@ -260,7 +265,7 @@ class Sockets:
             try:
                 manager.basic_enter_room(socket.sid, socket.namespace, room)
             except ValueError:
-                # python-socketio refuses to add a socket to the room of another socket.
+                # Undo the join on the node, because python-socketio refuses to add a socket to another socket's room.
                 self.recovery.change_room(socket, room_name(room), joins=False)
 
     def join_with_history(self, sid: str, namespace: str, room: str, query: Json, positions: bool) -> "Future[Joined]":
@@ -280,13 +285,14 @@ class Sockets:
             if link.failure or socket.parked:
                 joined.set_result(UNCONFIRMED_JOIN)
                 return joined
-            # A restored socket has never left its rooms, so it does not miss their events.
+            # Request no old events for a room that the socket was restored with, because it has missed none.
             query = ({"last": 0} if room_name(room) in socket.restored_rooms else query) | (
                 {"positions": True} if positions else {}
             )
             self.admit_early(socket)
             if room_name(room) in socket.restored_rooms and socket.recoverable and socket.recoverable.in_transit:
-                # A request that crossed the socket's end would prevent the next recovery, and this one can wait.
+                # Delay the history request until the node has confirmed the recovered socket. If it arrived after the
+                # socket's end, it would prevent the next recovery.
                 def on_sync(_: object) -> None:
                     with self.lock:
                         is_connected = self.find(sid, namespace) is socket and not socket.connection.is_ending
@@ -329,8 +335,8 @@ class Sockets:
 
         def end(_: object) -> None:
             if link.silent:
-                # The caller continues without the node's reply, so another sender's later removal could overtake its
-                # join.
+                # The caller continues without the node's reply. Keep another worker's later bulk leave or disconnect
+                # from overtaking the join.
                 self._links.share_removal(link, socket.namespace, socket.sid)
             applied.set_result(None)
 
@@ -353,11 +359,12 @@ class Sockets:
             socket.admission is Admission.PENDING,
         )
         if frame and not frame.recovers and is_refusal and not is_pending:
-            # The credentials may only have expired, and a client does not reconnect after a DISCONNECT packet.
+            # Close the connection so that the client reconnects, which it would not do after a DISCONNECT packet. Its
+            # credentials may only have expired.
             connection.link.send_change(outgoing.close(connection.conn))
             return
         if frame and frame.recovers and is_pending:
-            # Despite `always_connect`, the client has no CONNECT packet.
+            # Send a refusal, because a recovering client has not received CONNECT yet, even with `always_connect`.
             reason = packet.data or {"message": "Connection rejected by server"}
             packet = packet_class(CONNECT_ERROR, reason, namespace=socket.namespace)
         elif packet.packet_type == CONNECT_ERROR and socket.admission is Admission.EARLY:

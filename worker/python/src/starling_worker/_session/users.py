@@ -1,4 +1,4 @@
-"""Names the users of this worker's sockets, and makes a socket visible to a query of its own connect handler."""
+"""Implements `identify`, and makes a socket visible to a `count` or `presence` query from its own connect handler."""
 
 from collections.abc import Hashable
 
@@ -19,7 +19,8 @@ def identify(sockets: Sockets, sid: str, namespace: str, identity: Identity) -> 
             return
         if (frame := socket.restoring) and (saved := connection.saved_identity):
             if not frame.recovers:
-                # The connect handler sees the original handshake, which is older than a sign-out or a change of user.
+                # Keep the saved user, because the connect handler sees the original handshake, which predates any
+                # sign-out or change of user.
                 identity = saved
             elif identity.user != saved.user:
                 connection.declined = True
@@ -27,27 +28,27 @@ def identify(sockets: Sockets, sid: str, namespace: str, identity: Identity) -> 
                 raise Declined
         previous, socket.identity = socket.identity, identity
         if identity != previous and socket.admission is not Admission.PENDING:
-            # After a crash between the two frames, the next worker repeats the saved identity.
+            # Save first: after a crash between the two frames, the next worker then sends the saved identity again.
             sockets.sessions.save(connection)
             sockets.send_identity(socket)
 
 
 def admit_caller(sockets: Sockets, namespace: str, room: Hashable) -> None:
-    """Admits the socket whose connect handler is the caller, if that has put it in the room.
+    """Admits a socket early, so that a query from its own connect handler includes it.
 
-    Without a room, the handler must have named its user. The nodes would otherwise miss the handler's own change.
+    This applies if the handler has put the socket in `room` or, without a room, has called `identify`.
     """
     socket = sockets.find(connecting_sid.get(), namespace)
     if socket is None or socket.admission is not Admission.PENDING or socket.declined:
         return
     is_named = socket.identity is not None
     if socket.restoring and socket.restoring.recovers and socket.connection.saved_identity and not is_named:
-        # The session may still prove to be another user's.
+        # Do not admit the socket before `identify`, which may show that the recovered session is another user's.
         return
     if room is None:
         is_changed = is_named
     else:
-        # A restored room is in the list once without the handler's doing.
+        # Count only the handler's own joins: restoring the socket has already listed each of its rooms once.
         is_entered = socket.early_rooms.count(room) > (room_name(room) in socket.restored_rooms)
         is_changed = is_entered and sockets.is_member(socket, room)
     if is_changed:

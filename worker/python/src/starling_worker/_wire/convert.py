@@ -12,10 +12,10 @@ from uuid import UUID
 
 from .fields import Packet
 
-# Any hashable value can name a room in Python, and the rooms 5 and "5" differ. A node only has strings.
+# Prefixes the names of rooms that are not strings. In Python the rooms 5 and "5" differ, but a node has only strings.
 _PREFIX = "python:"
 _SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
-# The beginnings of the usual results of `repr`. A string such as "python:help" resembles none, and is its own name.
+# Matches `_PREFIX` followed by a typical `repr`. A string room such as "python:help" does not, and needs no escaping.
 _LIKE_VALUE = re.compile(_PREFIX + r"""([-\d<]|b?['"]|[\w.]*\(|(True|False|None|inf|nan)\Z)""")
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
 _INTERPRETER = secrets.token_hex(16)
@@ -50,7 +50,7 @@ def room_name(room: object) -> str:
         is_ambiguous = _LIKE_VALUE.match(room) or (not room.isascii() and _SURROGATE.search(room))
         return _PREFIX + str.__repr__(room) if is_ambiguous and not isinstance(room, _Name) else room
     if type(room).__repr__ is object.__repr__:
-        # Another process can have another object at the same address.
+        # Make the name unique to this process, because another process can have a different object at the same address.
         return f"{_PREFIX}{room!r} {_INTERPRETER} {os.getpid()}"
     return f"{_PREFIX}{_plain(room)!r}"
 
@@ -69,7 +69,7 @@ def _plain(value: object) -> object:
 
 
 def has_one_name(room: object) -> bool:
-    """Whether all rooms that equal this one have the same name. An object with its own `__eq__` may break that."""
+    """Whether all rooms that equal `room` get the same name on the nodes. An object with its own `__eq__` may not."""
     return room is None or isinstance(room, (str, int, float, UUID))
 
 

@@ -1,7 +1,8 @@
 """Encodes the dates of MessagePack clients in the default JSON encoding, so that they stay dates.
 
-A date is its ISO text with the final Z written as an escape. The case of the escape selects the extension: notepack's,
-which a stock server passes to handlers as an `ExtType`, or the timestamp of the specification.
+A date is its ISO text with the final Z written as a Unicode escape. The case of the escape's last hex digit selects the
+MessagePack extension: notepack's, which python-socketio passes to handlers as an `ExtType`, or the timestamp of the
+specification.
 """
 
 import importlib
@@ -17,7 +18,7 @@ from socketio.packet import Packet
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NANOS_PER_SECOND = 10**9
 _NANOS_PER_MILLI = 10**6
-# A placeholder for the start of the escape during JSON encoding and decoding.
+# A random placeholder for the start of a date's final escape sequence during JSON encoding and decoding.
 _MARK = secrets.token_hex(16)
 _ESCAPED = re.compile(r'(?<!\\)("(?!0000)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3,9})\\u005(?=[aA]")')
 

@@ -12,23 +12,29 @@ RECOVERED = "starling.recovered"
 TRIAL = "starling.trial"
 SCOPE = "asgi.scope"
 AIOHTTP = "aiohttp.request"
-# Identifies a replayed handshake when it arrives in Engine.IO.
+# The header with the random id by which the worker recognizes a handshake that it has replayed to the HTTP server.
 TICKET_HEADER = "starling-ticket"
 TICKET = "HTTP_STARLING_TICKET"
 
-# Engine.IO's drivers for asyncio have constants for these.
+# The address entries of an environ. Engine.IO's asyncio drivers fill them with constants instead of real values.
 _ADDRESSES = ("REMOTE_ADDR", "SERVER_NAME", "SERVER_PORT", "wsgi.url_scheme")
-# These would keep an ended request's buffers in memory.
+# The entries that are dropped from an environ, because they would keep an ended request's buffers in memory.
 _STREAMS = ("asgi.receive", "asgi.send", "wsgi.input", "wsgi.early_hints", "eventlet.input")
 
 
 def opens_websocket(request: Json) -> bool:
-    """After a move, the request's `transport` is the current one, and no longer that of the handshake."""
+    """Whether the handshake was a WebSocket request.
+
+    It reads the URL, because after a move to another worker the request's `transport` is the current one.
+    """
     return parse_qs(str(request["url"]).partition("?")[2]).get("transport", [""])[0] == "websocket"
 
 
 def merge_arrived(built: dict[str, Any], arrived: dict[str, Any], has_peer: bool) -> dict[str, Any]:
-    """The environ of a request that has passed through the server. A header that middleware has removed stays so."""
+    """Merges the environ `built` by the worker with the one that `arrived` through the HTTP server.
+
+    Headers come only from `arrived`, so one that middleware has removed stays removed.
+    """
     dropped = {TICKET, *_STREAMS, *(() if has_peer else _ADDRESSES)}
     environ = {key: value for key, value in built.items() if not key.startswith("HTTP_")}
     environ.update((key, value) for key, value in arrived.items() if key not in dropped)

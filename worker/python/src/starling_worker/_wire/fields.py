@@ -35,7 +35,7 @@ class Target(NamedTuple):
     rooms: Collection[str] = ()
     skipped: Collection[str] = ()
     types: str = ""
-    """`ONLY_SOCKETS` or `SKIPS_SOCKETS` keeps an id from selecting the members of a room with that name."""
+    """`ONLY_SOCKETS` marks `rooms`, and `SKIPS_SOCKETS` marks `skipped`, as socket ids rather than room names."""
 
 
 def u8(value: int) -> bytes:
@@ -55,7 +55,7 @@ def blob(value: bytes) -> bytes:
 
 
 def utf8(value: str) -> bytes:
-    # A lone surrogate has no UTF-8 encoding, and invalid UTF-8 would end the link. Its escape is valid in JSON.
+    # Escape lone surrogates, which have no UTF-8 encoding: invalid UTF-8 would end the link. The escape is valid JSON.
     return value.encode("utf-8", "backslashreplace")
 
 

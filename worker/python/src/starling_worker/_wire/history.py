@@ -24,7 +24,7 @@ class Joined:
     count: int
     complete: bool
     trimmed: bool = False
-    """The room has fewer events than `last`, and retention may have dropped older ones."""
+    """Whether the room has fewer events than `last` requested, and retention may have dropped older ones."""
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class History:
     more: bool
     gap: bool
     trimmed: bool = False
-    """The room has fewer events than `last`, and retention may have dropped older ones."""
+    """Whether the room has fewer events than `last` requested, and retention may have dropped older ones."""
 
 
 UNCONFIRMED_JOIN = Joined("", 0, 0, complete=False)
@@ -90,7 +90,7 @@ def parse_joined(reply: Reply) -> Joined:
 
 
 def position_of(page: "Future[Reply]") -> Joined:
-    """The result of a join without old events, from a read of the room's last event."""
+    """Builds the result of a join that sends no old events. `page` is the reply to a read of the room's last event."""
     if page.exception():
         return UNCONFIRMED_JOIN
     reply = page.result()

@@ -21,7 +21,7 @@ class Open(NamedTuple):
 
 
 class Data(NamedTuple):
-    """`DATA`, or `ENTER` if the node has reserved a socket id. `cost` is the credit that the frame used."""
+    """A client's packet: `DATA`, or `ENTER` if the node has reserved a socket id. `cost` is its flow-control credit."""
 
     conn: int
     reserved_sid: str | None
@@ -40,7 +40,10 @@ class Restore(NamedTuple):
 
     @property
     def recovers(self) -> bool:
-        """Whether the client has reconnected. Otherwise it has stayed connected, and is resumed."""
+        """Whether the client has reconnected.
+
+        If not, it has stayed connected, and is moving here from another worker.
+        """
         return self.claim > 0
 
 
@@ -66,7 +69,7 @@ class Release(NamedTuple):
 
 
 class Moved(NamedTuple):
-    """How the move of a released connection has ended. `ended` has the namespaces that no worker has admitted."""
+    """The outcome of a connection's move to another worker. `ended` has the namespaces that no worker has admitted."""
 
     conn: int
     pending: bool
@@ -82,7 +85,7 @@ class Evict(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """The namespace is empty if the key is that of all the connection's sockets."""
+    """A connection claims a `workers.route_by` key. `namespace` is empty if the key applies to all its sockets."""
 
     conn: int
     key: str
@@ -93,7 +96,7 @@ class Vacate(NamedTuple):
     request: int
     key: str
     may_keep: bool = False
-    """The frame is `LOCATE`."""
+    """Whether the frame is `LOCATE` and not `VACATE`, so that a worker may keep a key that it was granted."""
 
 
 class Grant(NamedTuple):
@@ -123,7 +126,7 @@ class Cause(NamedTuple):
 
 class Removals(NamedTuple):
     latest: tuple[tuple[int, int], ...]
-    """The id of another sender, and the position of its last bulk operation."""
+    """For each other worker or emitter, its id and the sequence number of its last bulk join, leave or disconnect."""
 
 
 class InterestChange(NamedTuple):
@@ -132,7 +135,7 @@ class InterestChange(NamedTuple):
 
 
 class Membership(NamedTuple):
-    """`JOINED` or `LEFT`."""
+    """A `JOINED` or `LEFT` frame: the node has changed a socket's rooms."""
 
     conn: int
     namespace: str
@@ -146,7 +149,7 @@ class Disconnected(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """`REPLY`, or `HISTORY` with its offsets, times and packets."""
+    """A node's response to a request: `REPLY`, or `HISTORY`, whose events are each an offset, a time and a packet."""
 
     request: int
     result: Json
@@ -187,7 +190,7 @@ class Ended(NamedTuple):
     message: str
 
 
-# What the home node sends about a carried link.
+# The frames that this instance's node sends about a link that it tunnels to another node.
 Envelope = Dialed | FromOne | Silence | Ended
 ConnectionFrame = (
     Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected

@@ -1,6 +1,7 @@
 """The frames that a worker sends to a node.
 
-python-socketio has no volatile emits, so that flag is never set. Only the nodes hold sessions, so every `seq` is zero.
+python-socketio has no volatile emits, so that flag is never set. Every `seq` field is zero, because only the nodes
+store sessions for recovery.
 """
 
 import struct
@@ -29,7 +30,7 @@ WITH_ROOMS = 2
 SUBMIT = 4
 RESUBMIT = 8
 FOR_REPLAY = 16
-# The frame kind of a stamp, which lists the operations that a node must apply before the next frames.
+# The kind of the frame that lists the operations of other workers and emitters which a node must apply first.
 AFTER = 119
 _WITH_HOME = 2
 _ABORT = 1
@@ -39,7 +40,7 @@ _BUSY = 4
 
 PING = frame(86)
 READY = frame(90)
-# A whole frame with one `u64`. Every broadcast needs two.
+# The layout of a whole frame with one `u64` field. It is precompiled because every broadcast needs two such frames.
 _NUMBER = struct.Struct(">IBQ")
 _REPORT = struct.Struct(">QBQQI")
 
@@ -81,7 +82,10 @@ def write(conn: int, message: Packet) -> bytes:
 
 
 def write_broadcast(conn: int, message: Packet, rooms: Collection[str]) -> bytes:
-    """A `WRITE` that the node delivers after the events which it is withholding for the replays of these rooms."""
+    """A `WRITE` for a socket that has just joined `rooms`.
+
+    The node delivers it after the events that it is delaying until it has replayed those rooms' stored events.
+    """
     return frame(68, u64(conn), u8(WITH_ROOMS), packet(message), texts(rooms))
 
 
@@ -122,12 +126,15 @@ def leave_nothing(to: Target, flags: int) -> bytes:
 
 
 def after(removals: Collection[tuple[int, int]]) -> bytes:
-    """A stamp that lists removals. The leading pair of zeros distinguishes it from a stamp that a node has added."""
+    """Lists the bulk joins, leaves and disconnects that a node must apply before the next frames.
+
+    The leading pair of zeros distinguishes this from an `AFTER` frame that a node has added.
+    """
     return frame(AFTER, u32(len(removals) + 1), *(u64(sender) + u64(last) for sender, last in [(0, 0), *removals]))
 
 
 def notice(position: int, to: Target) -> bytes:
-    """Names the target of a dropped operation, as a `BULK_LEAVE` of no rooms."""
+    """Encodes the recipients of an operation that the resend backlog has dropped, as a `BULK_LEAVE` of no rooms."""
     return resent(position) + leave_nothing(to, 0)
 
 
@@ -150,7 +157,11 @@ def retain(to: Target, flags: int, message: Packet) -> bytes:
 
 
 def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet], age_ms: int = 0) -> bytes:
-    """`AWAIT_REPLAY`, or `AWAIT_REPLAY_SINCE` if `age_ms` states how long the handler had run before its join."""
+    """Announces a join for which the node replays the room's stored events once the worker sends `SETTLED`.
+
+    `age_ms` is how long the handler had run before the join; above 0 it selects `AWAIT_REPLAY_SINCE` over
+    `AWAIT_REPLAY`.
+    """
     fields = u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early)
     return frame(126, *fields, u32(age_ms)) if age_ms > 0 else frame(122, *fields)
 
@@ -168,7 +179,7 @@ def read(request: int, namespace: str, room: str, query: Json) -> bytes:
 
 
 def edit(request: int, namespace: str, room: str, epoch: str, offset: int, message: Packet | None) -> bytes:
-    """`REPLACE`, or without a message `REMOVE`."""
+    """Encodes `REPLACE` for a stored event, or `REMOVE` if `message` is None."""
     fields = u32(request), text(namespace), text(room), text(epoch), u64(offset)
     return frame(120, *fields) if message is None else frame(121, *fields, packet(message))
 
@@ -218,7 +229,11 @@ def park(namespace: str, sid: str, claim: int, last: int, changes: int, state: b
 
 
 def report(sid: str, serial: int, quiet: bool, counts: tuple[int, int, int], state: bytes | None, busy: bool) -> bytes:
-    """`counts` are the three numbers of `park`. Without `state`, the node keeps the previous one."""
+    """Reports a session to a node for backup, or withdraws the report unless `quiet`.
+
+    `counts` are the session's claim number, its last emit's sequence number, and its number of room changes. Without
+    `state`, the node keeps the previous state.
+    """
     claim, last, changes = counts
     flags = (_QUIET if quiet else 0) | (0 if state is None else _WITH_STATE) | (_BUSY if busy else 0)
     return frame(113, text(sid), _REPORT.pack(serial, flags, claim, last, changes % 2**32), blob(state or b""))

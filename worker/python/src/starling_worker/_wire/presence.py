@@ -40,7 +40,7 @@ class Presence:
 
 
 class Query(NamedTuple):
-    """A count, or with a `limit` a page of users."""
+    """A `count` query or, with a `limit`, a `presence` query for one page of users."""
 
     namespace: str
     room: str | None
@@ -51,7 +51,7 @@ class Query(NamedTuple):
         return {name: value for name, value in self._asdict().items() if value is not None}
 
     def path(self, timeout_ms: int) -> str:
-        """The request to the HTTP API."""
+        """The path and query string of this query in the node's HTTP API."""
         parameters = {"cursor" if name == "after" else name: value for name, value in self.fields().items()}
         return f"/api/{'users' if self.limit else 'count'}?{urlencode(parameters)}&timeout_ms={timeout_ms}"
 
@@ -77,7 +77,7 @@ def parse_count(reply: Json) -> Count:
 
 
 def parse_presence(reply: Json) -> Presence:
-    # Several calls can share a reply, and each may change its `info`.
+    # Copy deeply, because several calls can share one reply, and each caller may modify its `info`.
     entries = json.loads(json.dumps(reply["users"]))
     users = tuple(PresentUser(each["user"], each.get("info"), each["sockets"]) for each in entries)
     return Presence(users, reply.get("next"), reply["complete"])

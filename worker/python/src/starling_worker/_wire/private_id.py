@@ -19,7 +19,11 @@ _MARK = b"\x5a\x71"
 
 
 def new_private_id() -> str:
-    """It begins with the time, so that a node waits for the record of a session that has only just begun."""
+    """Creates a secret recovery id.
+
+    It begins with the time, so that a node can recognize a session that has only just begun, and wait for its record to
+    arrive.
+    """
     created = (int(time.time()) & 0xFFFF).to_bytes(2)
     return base64.urlsafe_b64encode(created + secrets.token_bytes(12) + _MARK).decode().rstrip("=")
 
@@ -28,7 +32,7 @@ def split_private_id(packet_class: Any, connect: Packet, recover: bool) -> tuple
     """Returns the id in a CONNECT packet, and the packet without `pid` and `offset`."""
     if '"pid"' not in connect.text:
         return None, connect
-    # The server reports a malformed packet when it decodes it.
+    # Ignore a malformed packet here, because the server reports it when it decodes the packet itself.
     with contextlib.suppress(ValueError, RecursionError):
         decoded = packet_class(encoded_packet=connect.text)
         pid = decoded.data.get("pid") if isinstance(decoded.data, dict) else None

@@ -29,7 +29,7 @@ _DECODERS: dict[str, Callable[[Any], object]] = {
 
 
 def encode(sessions: dict[str, Any]) -> bytes:
-    """Raises `ValueError` unless `decode` would return equal values of the same types."""
+    """Encodes a socket's sessions. Raises `ValueError` unless `decode` would return equal values of the same types."""
     try:
         state = _FORMAT + json.dumps(_tag(sessions), separators=(",", ":")).encode()
     except RecursionError:
@@ -49,7 +49,7 @@ def decode(state: bytes) -> dict[str, Any]:
 
 
 def _tag(value: Any) -> object:
-    """Copies each container before it iterates, because a handler on another thread can change it."""
+    """Converts a value to JSON with type tags. Containers are copied first, because another thread can change them."""
     kind = type(value)
     if kind in _SCALARS:
         return value

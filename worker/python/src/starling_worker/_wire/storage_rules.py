@@ -1,8 +1,8 @@
 """Decides which broadcasts the nodes store. The nodes' settings can differ during a rolling deploy.
 
-A room has a history if any node's settings give it one, because the new code may already use it. An event is replayed
-only if all nodes list its name, because the clients of any other node would not be recognized when they reconnect. The
-same rule applies to a retained event, which the node stores separately.
+A room has a history if any node's settings give it one, because the new code may already use it. An event is stored for
+replay to joining sockets only if all nodes list its name, because a node that does not list it would not recognize its
+clients when they reconnect. The same rule applies to retained events, which nodes store separately.
 """
 
 import re
@@ -20,7 +20,7 @@ def _matches(patterns: list[re.Pattern[str]], room: str) -> bool:
 
 
 def _name(event: object) -> str:
-    # The member of a string enum equals its value, which `str` does not return.
+    # Return a string enum's member as it is: it equals its value, whereas `str` would return its qualified name.
     return event if isinstance(event, str) else str(event)
 
 
@@ -33,7 +33,7 @@ class StorageRules:
         self._by_node: dict[object, Json] = {}
         self._history: list[re.Pattern[str]] = []
         self._events: set[str] = set()
-        # The names in `_events` that are retained events.
+        # The event names in `_events` that are in `replay.retain`: a room's latest such event is sent at every join.
         self._retained: set[str] = set()
         # The `replay.rooms` of each node that has any.
         self._replay_rooms: list[list[re.Pattern[str]]] = []
@@ -55,7 +55,7 @@ class StorageRules:
         return _matches(self._history, room)
 
     def replays(self, room: str | None) -> bool:
-        """Whether a room has a replay or, without a room, the namespace."""
+        """Whether stored events are replayed to a socket that joins `room` or, if that is None, the namespace."""
         if not self._events or room == "":
             return False
         if room is None:
