@@ -19,7 +19,7 @@ use crate::{
         command::Bulk,
         link::Link,
         progress::Routed,
-        room_index::{RoomIndex, ShardSet, Wildcard, bucket},
+        room_index::{ANY_ROOM, RoomIndex, ShardSet, Wildcard, bucket},
     },
 };
 
@@ -90,7 +90,10 @@ impl<'a> Batches<'a> {
     /// Adds a command for each shard that it may concern.
     pub(super) fn push_shared(&mut self, shared: &Shared) {
         let position = shared.numbered().map_or(0, |(position, _)| position);
-        let buckets: SmallVec<u32, 4> = shared.rooms().iter().map(|room| bucket(room)).collect();
+        let mut buckets: SmallVec<u32, 4> = shared.rooms().iter().map(|room| bucket(room)).collect();
+        if buckets.is_empty() && !shared.concerns_every_shard() {
+            buckets.push(ANY_ROOM);
+        }
         self.unapplied.forget_applied();
         let at_least = if shared.concerns_every_shard() { ShardSet::ALL } else { ShardSet::NONE };
         let at_least = buckets.iter().fold(at_least, |shards, bucket| shards | self.unapplied.shards_of(*bucket));

@@ -188,9 +188,14 @@ impl Shared {
 
     /// Whether a shard needs it even without a member of those rooms.
     pub(crate) fn concerns_every_shard(&self) -> bool {
-        self.rooms().is_empty()
+        match self {
+            Shared::Broadcast(_) => false,
             // A shard that joins a history room later must know which of its messages are past, and which are uncommitted.
-            || matches!(self, Shared::Marker(_))
+            Shared::Marker(_) => true,
+            Shared::BroadcastAck { .. } | Shared::Bulk(_) | Shared::Sync(_) | Shared::Stop(_) => {
+                self.rooms().is_empty()
+            }
+        }
     }
 
     /// The position and the target of an operation that has a position.

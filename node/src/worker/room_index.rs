@@ -15,6 +15,9 @@ use parking_lot::Mutex;
 
 /// Room names share this many buckets.
 const BUCKETS: u32 = 1 << 18;
+/// The bucket for broadcasts to a whole namespace. It has every shard that has ever listed a room or had a wildcard,
+/// because the others have never had a socket.
+pub(crate) const ANY_ROOM: u32 = BUCKETS;
 
 /// FNV-1a over UTF-16 code units, which JavaScript can compute without encoding the name.
 pub(crate) fn bucket(room: &str) -> u32 {
@@ -58,11 +61,16 @@ pub(crate) struct RoomIndex {
 
 impl RoomIndex {
     pub(crate) fn new(shards: usize) -> RoomIndex {
-        let buckets = (0..BUCKETS).map(|_| AtomicU64::new(0)).collect();
+        let buckets = (0..=ANY_ROOM).map(|_| AtomicU64::new(0)).collect();
         RoomIndex { buckets, wildcards: AtomicU64::new(0), counts: Mutex::new(vec![0; shards]) }
     }
 
     pub(crate) fn insert(&self, bucket: u32, shard: u8) {
+        self.add(ANY_ROOM, shard.into());
+        self.add(bucket, shard.into());
+    }
+
+    fn add(&self, bucket: u32, shard: usize) {
         self.buckets.get(bucket as usize).inspect(|shards| _ = shards.fetch_or(1 << shard, SeqCst));
     }
 
@@ -78,6 +86,7 @@ impl RoomIndex {
     }
 
     pub(crate) fn wildcard(self: &Arc<Self>, shard: usize) -> Wildcard {
+        self.add(ANY_ROOM, shard);
         self.count(shard, |count| count + 1);
         Wildcard { index: self.clone(), shard }
     }
@@ -132,5 +141,7 @@ mod tests {
         assert_eq!(shards_of(&index, &["any"]), [2, 3]);
         drop(second);
         assert_eq!(shards_of(&index, &["any"]), [3]);
+        index.insert(bucket("a"), 0);
+        assert_eq!(index.shards_of(&[ANY_ROOM]).iter(4).collect::<Vec<_>>(), [0, 2, 3]);
     }
 }

@@ -81,6 +81,8 @@ interface View {
 export class Cluster {
   readonly positions = new Positions();
   readonly absences = new Absences();
+  /** The node that has started this process, if any. Only that node sends limits. */
+  #ownNodeName: string | undefined;
   readonly interruptions = new Interruptions();
   readonly backlog: Backlog;
   readonly #gate = new Gate();
@@ -407,7 +409,8 @@ export class Cluster {
       this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {
       link.name = frame.body.name;
-      this.absences.configure(frame.body.settings);
+      // A peer that is starting may not have adopted the application's heartbeat yet.
+      if ((this.#ownNodeName ?? link.name) === link.name) this.absences.configure(frame.body.settings);
       link.ordersRemovals = Boolean(frame.body.settings.removals);
       link.takesSeen = Boolean(frame.body.settings.seen);
       link.hasTypes = Boolean(frame.body.settings.types);
@@ -417,6 +420,7 @@ export class Cluster {
       this.#handler.welcome(link, frame.body.settings);
     } else if (frame.kind === "cluster") {
       if (frame.body.limits) {
+        this.#ownNodeName = link.name;
         link.allowSilence(frame.body.limits.silence_ms);
         this.backlog.limitTo(frame.body.limits.backlog_bytes);
       }
