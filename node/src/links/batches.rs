@@ -14,9 +14,10 @@ use crate::{
     runtime::clock,
     shard::{context::Context, message::Message},
     worker::{
+        ConnId,
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
-        causes::Sender,
-        command::Bulk,
+        causes::{ChangedRooms, Sender},
+        command::{Action, Bulk, BulkAction, Change},
         link::Link,
         progress::Routed,
         room_index::{ANY_ROOM, RoomIndex, ShardSet, Wildcard, bucket},
@@ -115,9 +116,34 @@ impl<'a> Batches<'a> {
         // Keep `bulk` alive until this function returns, because other links count it as applied once its last
         // reference is dropped.
         self.push_shared(&Shared::Bulk(bulk.clone()));
-        for (source, overtaken) in self.context.workers.causes().affected_by(self.link.hello().source(), &bulk) {
-            self.flush().await;
-            removals::close_concerned(self.context, source, Some(&overtaken.into()));
+        self.close_overtaken(ChangedRooms::from(&*bulk), |_| true).await;
+    }
+
+    /// Adds a worker's command for one of its connections. A leave may have overtaken another worker's timed-out bulk
+    /// join of the same room, which would undo it. The sockets that such a join would now affect are therefore closed.
+    pub(super) async fn push_action(&mut self, conn: ConnId, action: Action, share: Option<Share>) {
+        let left = match &action {
+            Action::Membership { namespace, change: Change::Leave(rooms) } if self.context.mesh.is_some() => {
+                Some((namespace.clone(), rooms.clone()))
+            }
+            _ => None,
+        };
+        self.push(conn.shard(), Input::Connection(conn, action, share));
+        let Some((namespace, rooms)) = &left else { return };
+        let would_undo = |bulk: &Bulk| match &bulk.action {
+            BulkAction::Membership(Change::Join(joined)) => joined.iter().any(|room| rooms.contains(room)),
+            _ => false,
+        };
+        self.close_overtaken(ChangedRooms { namespace, rooms }, would_undo).await;
+    }
+
+    async fn close_overtaken(&mut self, changed: ChangedRooms<'_>, matters: impl Fn(&Bulk) -> bool) {
+        for (source, mut overtaken) in self.context.workers.causes().affected_by(self.link.hello().source(), changed) {
+            overtaken.retain(|bulk| matters(bulk));
+            if !overtaken.is_empty() {
+                self.flush().await;
+                removals::close_concerned(self.context, source, Some(&overtaken.into()));
+            }
         }
     }
 

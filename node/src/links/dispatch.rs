@@ -276,7 +276,7 @@ impl<'a> Dispatcher<'a> {
             Command::Connection(conn, action) => {
                 let reads_history = matches!(action, Action::JoinHistory { .. });
                 let share = if reads_history { Some(batches.take_share(&self.joins, 1).await) } else { None };
-                batches.push(conn.shard(), Input::Connection(conn, action, share));
+                batches.push_action(conn, action, share).await;
             }
             Command::Broadcast(broadcast) => batches.push_shared(&Shared::Broadcast(Arc::new(broadcast))),
             Command::BroadcastAck { request, timeout, broadcast } => {

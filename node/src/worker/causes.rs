@@ -25,6 +25,7 @@ mod tests;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use bytestring::ByteString;
 use mesh::NodeId;
 use parking_lot::Mutex;
 
@@ -157,7 +158,7 @@ impl Causes {
 
     /// The timed-out bulk operations that name a room whose members `later` changes, so that they may now affect other
     /// sockets. They are grouped by the worker or emitter feed that issued them, omitting `own`.
-    pub(crate) fn affected_by(&self, own: u64, later: &Bulk) -> Vec<(u64, Vec<Arc<Bulk>>)> {
+    pub(crate) fn affected_by(&self, own: u64, later: ChangedRooms<'_>) -> Vec<(u64, Vec<Arc<Bulk>>)> {
         self.0.lock().affected_by(own, later)
     }
 
@@ -193,6 +194,19 @@ impl Causes {
             length += waited;
             *lag += waited;
         }
+    }
+}
+
+/// The rooms of one namespace whose members an operation changes.
+#[derive(Clone, Copy)]
+pub(crate) struct ChangedRooms<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) rooms: &'a [ByteString],
+}
+
+impl<'a> From<&'a Bulk> for ChangedRooms<'a> {
+    fn from(bulk: &'a Bulk) -> ChangedRooms<'a> {
+        ChangedRooms { namespace: &bulk.target.namespace, rooms: bulk.changed_rooms() }
     }
 }
 

@@ -22,13 +22,13 @@ async def page(scope, receive, send):
     await send({"type": "http.response.body", "body": b"page"})
 
 async def stop():
-    print("> closed")
+    os.write(1, b"> closed\\n")
     while not os.path.exists("exit"):
         await asyncio.sleep(0.01)
 
 class Server(uvicorn.Server):
     def handle_exit(self, *signal):
-        print("> signal")
+        os.write(1, b"> signal\\n")
         super().handle_exit(*signal)
 
     # Is true once, which ends the lame duck period.

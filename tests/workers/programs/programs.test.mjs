@@ -176,6 +176,12 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await comparison.compareDuring([program], { kind: "cut", instance: 1, ms: 1200 }), []);
     });
 
+    test("a late join does not undo a leave by the user's own process", async () => {
+      const join = language === "node" ? bulk("socketsJoin", id(1), "a") : { op: "enter_room", sid: id(1), room: "a" };
+      const program = { users: [at(2), at(0, "a")], steps: [turn(0, 1, join), own(1, "leave", "a"), turn(2, 2, emit("a"))] };
+      assert.deepEqual(await comparison.compareDuring([program], { kind: "split", instance: 1, ms: 2000 }), []);
+    });
+
     test("a stored event does not overtake a removal that no peer can list", async () => {
       const program = { users: [at(0, STORED)], steps: [turn(0, 1, closeRoom(STORED)), turn(1, 1, emit(STORED))] };
       assert.deepEqual(await comparison.compareDuring(Array(10).fill(program), { kind: "split", instance: 0, cutAfterMs: 600, ms: 8000 }), []);

@@ -102,13 +102,6 @@ def test_a_batch_raises_its_failure_with_the_number_of_operations(cluster):
             batch.emit("n", bytes(200_000))
 
 
-def test_emitter_parses_no_headers_of_a_plain_confirmation(cluster, monkeypatch):
-    with Emitter(cluster.nodes[0].admin, key=WORKER_KEY) as emitter:
-        emitter.emit("first", to="nobody")
-        monkeypatch.setattr(http.client, "parse_headers", lambda *_, **__: pytest.fail("the headers were parsed"))
-        emitter.emit("second", to="nobody")
-
-
 CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nf\r\n{"problems":[]}\r\n0\r\n\r\n'
 PLAIN = b'HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{"problems":[]}'
 

@@ -14,7 +14,7 @@ use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Cause, Stamp};
+use super::{Cause, ChangedRooms, Stamp};
 use crate::worker::command::Bulk;
 
 /// How long the last bulk operation of a worker or emitter feed stays a causal dependency of new operations. Peers keep
@@ -122,13 +122,12 @@ impl Progress {
         fits
     }
 
-    /// The timed-out bulk operations that name a room whose members `later` changes. First forgets those up to the
+    /// The timed-out bulk operations that name a room whose members a later one has changed. First forgets those up to the
     /// position `passed`, because they have arrived.
-    pub(super) fn affected_by(&mut self, later: &Bulk, passed: u64) -> Vec<Arc<Bulk>> {
+    pub(super) fn affected_by(&mut self, later: ChangedRooms<'_>, passed: u64) -> Vec<Arc<Bulk>> {
         self.overtaken.retain(|bulk| bulk.position > passed);
         let depends = |bulk: &&Arc<Bulk>| {
-            bulk.target.namespace == later.target.namespace
-                && named_rooms(bulk).any(|room| later.changed_rooms().contains(room))
+            *bulk.target.namespace == *later.namespace && named_rooms(bulk).any(|room| later.rooms.contains(room))
         };
         self.overtaken.iter().filter(depends).cloned().collect()
     }

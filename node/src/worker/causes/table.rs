@@ -14,7 +14,7 @@ use mesh::NodeId;
 use tokio::sync::{Notify, futures::OwnedNotified};
 
 use super::{
-    Cause, Stamp, Standing, Version,
+    Cause, ChangedRooms, Stamp, Standing, Version,
     allowance::Allowance,
     backlog::Backlog,
     removals::{Latest, Progress},
@@ -158,7 +158,7 @@ impl Table {
         self.senders.get_mut(&source).is_none_or(|sender| sender.removals.overtake(bulks, sender.passed))
     }
 
-    pub(super) fn affected_by(&mut self, own: u64, later: &Bulk) -> Vec<(u64, Vec<Arc<Bulk>>)> {
+    pub(super) fn affected_by(&mut self, own: u64, later: ChangedRooms<'_>) -> Vec<(u64, Vec<Arc<Bulk>>)> {
         let others = self.senders.iter_mut().filter(|(source, _)| **source != own);
         let affected = others.map(|(source, sender)| (*source, sender.removals.affected_by(later, sender.passed)));
         affected.filter(|(_, bulks)| !bulks.is_empty()).collect()

@@ -169,7 +169,7 @@ fn overtaken_removals_are_kept_up_to_a_bound_and_until_they_arrive() {
     cause.collect(1);
     cause.end_flush();
     assert!(scene.causes.overtake(CAUSE, &[leave(4)]));
-    assert_eq!(scene.causes.affected_by(EFFECT, &leave(9))[0].1.len(), 3);
+    assert_eq!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9)))[0].1.len(), 3);
     assert!(!scene.causes.overtake(CAUSE, &[leave(5)]));
-    assert!(scene.causes.affected_by(EFFECT, &leave(9)).is_empty());
+    assert!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9))).is_empty());
 }
