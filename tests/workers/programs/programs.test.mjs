@@ -178,8 +178,9 @@ for (const language of LANGUAGES) {
 
     test("a late join does not undo a leave by the user's own process", async () => {
       const join = language === "node" ? bulk("socketsJoin", id(1), "a") : { op: "enter_room", sid: id(1), room: "a" };
-      const program = { users: [at(2), at(0, "a")], steps: [turn(0, 1, join), own(1, "leave", "a"), turn(2, 2, emit("a"))] };
-      assert.deepEqual(await comparison.compareDuring([program], { kind: "split", instance: 1, ms: 2000 }), []);
+      const leave = language === "node" ? own(1, "leave", "a") : turn(1, 2, change("leave", 1, "a"));
+      const program = { users: [at(1), at(0, "a"), at(2)], steps: [turn(0, 1, join), leave, turn(2, 1, emit())] };
+      assert.deepEqual(await comparison.compareDuring(Array(6).fill(program), { kind: "split", instance: 1, ms: 3000 }), []);
     });
 
     test("a stored event does not overtake a removal that no peer can list", async () => {
