@@ -61,7 +61,7 @@ pub(crate) struct Movable {
     /// servers behind a load balancer with sticky sessions, so such a session moves only if polls are seen to reach
     /// other nodes.
     pub(crate) may_rely_on_instance: bool,
-    /// The time after the handshake within which any move must be complete.
+    /// How long after its handshake the session may take to move to the node that receives its WebSocket.
     pub(crate) time_limit: Duration,
 }
 

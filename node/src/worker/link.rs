@@ -363,8 +363,8 @@ impl Link {
         !self.has_ended() && self.is_serving() && !self.is_starting() && !self.is_replaced()
     }
 
-    /// Whether the worker accepts handshakes now. This includes a worker that is only finishing its clients
-    /// (`lingers`), which may get handshakes for the routing keys that it already serves.
+    /// Whether the worker accepts handshakes now. This includes a worker that keeps serving its clients after a
+    /// reload or SIGTERM (`lingers`), which still gets new clients with a key of `workers.route_by` that it serves.
     pub(crate) fn takes_clients(&self) -> bool {
         self.is_open() && self.is_serving() && !self.is_starting()
     }

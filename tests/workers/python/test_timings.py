@@ -77,7 +77,8 @@ async def test_short_handlers_that_keep_a_process_busy_saturate_it(cluster, urls
 
         def least():
             """With threads the estimate is the CPU time, of which a loaded machine grants less than a whole core."""
-            return 0.9 if kind == "asyncio" else max(0.2, 0.9 * (time.process_time() - cpu) / (time.monotonic() - began))
+            share = (time.process_time() - cpu) / (time.monotonic() - began)
+            return 0.9 if kind == "asyncio" else max(0.2, 0.9 * share)
 
         await asyncio.sleep(1)
         await until(lambda: is_between(least(), 1))

@@ -42,7 +42,7 @@ type Entry = readonly [string, unknown];
 
 /**
  * Computes the digests by which nodes compare what the application's middleware has added to a handshake's request.
- * `once` states that a stock server would run one of the checks only once per session.
+ * `once` is true if the server has an `allowRequest` hook, which a stock server calls only once for a session.
  */
 export function findingsOf(request: EngineRequest, once: boolean): Findings & { session: boolean } {
   const session = Boolean(knownSessionId(request)) && dataOf(request, "session") instanceof Object;

@@ -4,7 +4,7 @@ import type { Member } from "../wire/inbound.js";
 import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
 
-/** How long the worker keeps dialling a node that the other nodes no longer list: 10 s. */
+/** For 10 s after its last sign of life, the worker keeps dialling an unlisted node whose lost link was tunnelled. */
 const DIALLED_TICKS = 40;
 
 type Node = Member["node"];

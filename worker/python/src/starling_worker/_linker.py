@@ -65,7 +65,7 @@ def find(http_server: str, application: object) -> Target | None:
 
 
 def check_side_servers(servers: Iterable[Any]) -> None:
-    """Reports additional Socket.IO servers to the supervisor, and a problem if their rooms would be split."""
+    """Reports each Socket.IO server besides the main one to the supervisor, and whether it would split rooms."""
     for server in servers if control.has_peers() else ():
         if not Mounts(server).exist:
             continue
