@@ -138,7 +138,7 @@ impl Context {
     /// Begins a tick if one is due, and returns whether it did. Also sends the heartbeats and [`Notice`] messages that
     /// are due.
     pub(super) fn begin_tick(&mut self, now: Instant) -> bool {
-        // Excuse the ticks that this idle shard has skipped only if all peers are responsive. A silent peer may mean
+        // Ignore the ticks that this idle shard has skipped only if all peers are responsive. A silent peer may mean
         // that this whole process was paused.
         if self.timers.skipped_tick().is_some() && self.liveness.is_calm(now) {
             self.timers.forget_sleep(now);
@@ -164,7 +164,7 @@ impl Context {
     /// An idle shard *sleeps*: it skips ticks and sends no heartbeats. Shard 0 never sleeps. Nor does shard 1 once it
     /// has slots, so that one stalled shard does not stop the node's heartbeats.
     pub(super) fn choose_idle_pace(&mut self, has_slots: bool, has_work: bool, now: Instant) {
-        let stays_awake = has_work || self.config.shard <= u8::from(has_slots);
+        let stays_awake = has_work || self.config.shard == 0 || (self.config.shard == 1 && has_slots);
         let pace = match self.timers.next_heartbeat(now).filter(|at| self.liveness.is_calm(*at)) {
             None => IdlePace::Usual,
             Some(at) if stays_awake => IdlePace::Heartbeat(at),

@@ -122,13 +122,15 @@ impl<'a> Batches<'a> {
     /// Adds a worker's command for one of its connections. A leave may have overtaken another worker's timed-out bulk
     /// join of the same room, which would undo it. The sockets that such a join would now affect are therefore closed.
     pub(super) async fn push_action(&mut self, conn: ConnId, action: Action, share: Option<Share>) {
-        let left = if let Action::Membership { namespace, change: Change::Leave(rooms) } = &action {
+        let left = if let Action::Membership { namespace, change: Change::Leave(rooms) } = &action
+            && self.context.mesh.is_some()
+        {
             Some((namespace.clone(), rooms.clone()))
         } else {
             None
         };
         self.push(conn.shard(), Input::Connection(conn, action, share));
-        let Some((namespace, rooms)) = left.as_ref().filter(|_| self.context.mesh.is_some()) else { return };
+        let Some((namespace, rooms)) = &left else { return };
         let would_undo = |bulk: &Bulk| {
             matches!(bulk.action, BulkAction::Membership(Change::Join(_)))
                 && bulk.changed_rooms().iter().any(|room| rooms.contains(room))
