@@ -212,8 +212,8 @@ keys! {
         cluster.move_ignored_properties: "Properties of a request that may differ between two instances without keeping a session\n\
             from moving, such as a request id. `starling status` shows their names. Never list one that identifies the user.";
         cluster.balance: "When clients move to other nodes without a command: \"never\"; \"backlog\" (the default of `starling start`),\n\
-            if a process's backlog grows beyond the ping timeout, or at a lasting wait within two minutes after a scale-out;\n\
-            or \"even\", also at any lasting wait and when new nodes have left the connections uneven.";
+            if a process's backlog grows beyond the ping timeout, or at a high queueing delay within two minutes of a scale-out;\n\
+            or \"even\", also at that delay at any time, and when new nodes have left the connections uneven.";
 
         store.kind: "Where recent history is stored: \"sled\" (on disk) or \"memory\" (lost on restart).";
         store.dir: "Directory of the embedded store.";
