@@ -48,12 +48,12 @@ pub enum PipeUse {
     /// A single request and its reply.
     Brief,
     /// A stream that may stay open for hours.
-    Lasting,
+    LongLived,
 }
 
 impl PipeUse {
     fn from_byte(byte: u8) -> Option<PipeUse> {
-        [PipeUse::Brief, PipeUse::Lasting].into_iter().find(|purpose| *purpose as u8 == byte)
+        [PipeUse::Brief, PipeUse::LongLived].into_iter().find(|purpose| *purpose as u8 == byte)
     }
 }
 

@@ -13,11 +13,11 @@ use super::{FREE, PipeUse, WINDOW};
 /// The maximum number of open short-lived pipes from this node to one peer. Most of them carry waiting long-polls.
 const BRIEF: usize = 2_048;
 /// The number of long-lived pipes (byte streams between nodes) for which a new link reserves capacity.
-const LASTING: usize = 1_024;
+const LONG_LIVED: usize = 1_024;
 /// The maximum number of long-lived pipes to one peer. The application usually reaches its memory limit first.
-const LASTING_MAX: usize = 1 << 18;
+const LONG_LIVED_MAX: usize = 1 << 18;
 /// The number of pipes (byte streams between nodes) of both kinds for which a new link reserves capacity.
-pub(crate) const PIPES: usize = BRIEF + LASTING;
+pub(crate) const PIPES: usize = BRIEF + LONG_LIVED;
 /// The unacknowledged bytes that all pipes of one [`PipeUse`] may have together, in addition to [`FREE`] bytes each.
 const BUDGET: usize = 1 << 20;
 /// The most bytes that [`PIPES`] open pipes can have in flight in one direction of a link.
@@ -31,26 +31,26 @@ pub(crate) struct Pipes {
     open: [Arc<Semaphore>; 2],
     budgets: [Arc<Semaphore>; 2],
     /// Each long-lived pipe of the link holds a clone, so the reference count is their number.
-    lasting: Arc<()>,
+    long_lived: Arc<()>,
 }
 
 impl Pipes {
     pub(crate) fn new() -> Pipes {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        let open = [BRIEF, LASTING_MAX].map(semaphore);
-        Pipes { open, budgets: [BUDGET; 2].map(semaphore), lasting: Arc::default() }
+        let open = [BRIEF, LONG_LIVED_MAX].map(semaphore);
+        Pipes { open, budgets: [BUDGET; 2].map(semaphore), long_lived: Arc::default() }
     }
 
-    /// How many pipes beyond the initial [`PIPES`] the link must reserve capacity for, so that at least `LASTING / 2`
+    /// How many pipes beyond the initial [`PIPES`] the link must reserve capacity for, so that at least `LONG_LIVED / 2`
     /// more long-lived pipes can be opened.
     pub(crate) fn further(&self) -> usize {
-        let open = (Arc::strong_count(&self.lasting) - 1).min(2 * LASTING_MAX);
-        (open + LASTING / 2).next_multiple_of(LASTING) - LASTING
+        let open = (Arc::strong_count(&self.long_lived) - 1).min(2 * LONG_LIVED_MAX);
+        (open + LONG_LIVED / 2).next_multiple_of(LONG_LIVED) - LONG_LIVED
     }
 
     /// Returns a token that counts a long-lived pipe as open until the token is dropped. `None` for a short-lived pipe.
     pub(super) fn count(&self, purpose: PipeUse) -> Option<Arc<()>> {
-        (purpose == PipeUse::Lasting).then(|| self.lasting.clone())
+        (purpose == PipeUse::LongLived).then(|| self.long_lived.clone())
     }
 
     /// A permit to open one more pipe; `None` at the limit.

@@ -77,14 +77,14 @@ fn beside_canary<T>(nodes: &[Node; 2], work: impl FnOnce() -> T) -> (T, Duration
 
 /// Sends `datagrams` in rotation from several ports at the given rate. Returns the number sent and the CPU time that
 /// the node's thread used above its idle rate.
-fn flood(node: &Node, datagrams: &[Vec<u8>], per_second: u32, lasting: Duration) -> (u32, Duration) {
+fn flood(node: &Node, datagrams: &[Vec<u8>], per_second: u32, duration: Duration) -> (u32, Duration) {
     let sockets: Vec<_> = (0..20).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let idle = node.cpu();
-    std::thread::sleep(lasting / 2);
+    std::thread::sleep(duration / 2);
     let idle = 2 * (node.cpu() - idle);
     let (start, busy) = (Instant::now(), node.cpu());
     let mut sent = 0;
-    while start.elapsed() < lasting {
+    while start.elapsed() < duration {
         let due = start.elapsed().as_secs_f64() * f64::from(per_second);
         while f64::from(sent) < due {
             let at = usize::try_from(sent).unwrap();

@@ -51,7 +51,7 @@ async fn all(pipe: &Pipe) -> Result<Vec<u8>, PipeError> {
 #[test]
 fn large_transfers_arrive_intact_in_both_directions_at_once() {
     let nodes = two();
-    for what in [PipeUse::Brief, PipeUse::Lasting] {
+    for what in [PipeUse::Brief, PipeUse::LongLived] {
         let [near, far] = pipe(&nodes, what);
         let large: Bytes = (0..3_000_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
         // Both sides send and receive at once, and keep receiving until the other side has everything too.
@@ -125,7 +125,7 @@ fn the_windows_of_a_link_grow_with_its_long_lived_pipes() {
     let nodes = two();
     // Together, the unread bytes exceed the windows of a new link.
     let open = async || {
-        let pipe = nodes[0].mesh.open_pipe(NodeId(1), PipeUse::Lasting, Bytes::new()).await.unwrap();
+        let pipe = nodes[0].mesh.open_pipe(NodeId(1), PipeUse::LongLived, Bytes::new()).await.unwrap();
         pipe.send(vec![0; 1_024].into()).await.unwrap();
         pipe
     };
@@ -146,7 +146,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
     let nodes = two();
     let before = nodes[0].mesh.stats().pipe_bytes_sent;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    for what in [PipeUse::Brief, PipeUse::Lasting] {
+    for what in [PipeUse::Brief, PipeUse::LongLived] {
         for _ in 0..PIPES {
             let mesh = nodes[0].mesh.clone();
             runtime.spawn(async move {
@@ -181,7 +181,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
     // Dropped pipes release their budget.
     drop(runtime);
     nodes[1].seen().pipes.clear();
-    let [near, far] = pipe(&nodes, PipeUse::Lasting);
+    let [near, far] = pipe(&nodes, PipeUse::LongLived);
     let (sent, taken) = block(async { tokio::join!(near.send(vec![1; WINDOW].into()), far.recv()) });
     assert!(sent.is_ok() && taken.unwrap().is_some());
 }

@@ -21,7 +21,7 @@
 //! | `storage` | Reports where its history is stored, and checks that the history is its own |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all runners and of one |
-//! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
+//! | `exclusive`, `readmission` | Check that the application can run twice, and that it admits its users |
 //! | `summary`, `lost_rooms`, `faults` | The verdict of a deploy: its counts, the rooms that clients have lost, and the events that fail |
 //! | `check` | The steps of `starling check` |
 //! | `stragglers`, `lingering`, `pool` | The processes that were too slow for their reload, those that finish their clients, and the task that runs them |
@@ -63,9 +63,9 @@ mod ports;
 mod preload;
 mod private_port;
 mod privileges;
+mod readmission;
 mod replacement;
 mod reservation;
-mod returns;
 mod runner;
 mod signals;
 mod site;

@@ -28,7 +28,7 @@ use crate::{
     shard::{context::Context, workers::moves::audit},
     worker::{
         batch::WorkerMessage,
-        causes::{Cause, Outcome, Stamp, Standing},
+        causes::{Cause, Outcome, SenderProgress, Stamp},
         command::{Bulk, BulkAction, Change},
         event::Event,
         journal::{Effect, Entry},
@@ -98,9 +98,9 @@ pub(super) async fn await_named(context: &Context, mut removals: Stamp) {
 pub(super) fn retain_outstanding(context: &Context, removals: &mut Stamp) {
     let causes = context.workers.causes();
     removals.retain(|&(source, position)| {
-        let Some(standing) = causes.standing(source).filter(|it| it.reached < position) else { return false };
+        let Some(progress) = causes.progress_of(source).filter(|it| it.reached < position) else { return false };
         let is_needless = !context.workers.is_complete()
-            || (standing.passed < position && absent_position(context, source).is_some_and(|at| at >= position));
+            || (progress.passed < position && absent_position(context, source).is_some_and(|at| at >= position));
         if is_needless {
             causes.settle((source, position));
         }
@@ -129,7 +129,7 @@ pub(super) async fn await_all(context: &Context, removals: Stamp, lag: &mut Dura
 /// closes the sockets that they would change.
 async fn settle(context: &Context, (source, position): Cause) {
     let causes = context.workers.causes();
-    let Some(Standing { has_linked, passed, reached, .. }) = causes.standing(source) else { return };
+    let Some(SenderProgress { has_linked, passed, reached, .. }) = causes.progress_of(source) else { return };
     let absent = absent_position(context, source);
     let (after, is_known) = (passed.max(reached).max(absent.unwrap_or(0)), has_linked || absent.is_some());
     let missed = if after >= position {
@@ -141,7 +141,7 @@ async fn settle(context: &Context, (source, position): Cause) {
         timeout(REQUESTS_MAX, request).await.ok().or((!is_known).then(|| (position, Vec::new())))
     };
     let upto = missed.as_ref().map_or(position, |(upto, _)| *upto);
-    let reached = causes.standing(source).map_or(reached, |standing| standing.reached);
+    let reached = causes.progress_of(source).map_or(reached, |progress| progress.reached);
     let outstanding = missed.map(|(_, bulks)| {
         let bulks = causes.unapplied(source).into_iter().chain(bulks).filter(|bulk| bulk.position > reached);
         bulks.collect::<Arc<[_]>>()

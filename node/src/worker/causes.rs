@@ -76,7 +76,7 @@ pub(crate) struct Version(u64);
 
 /// This node's progress through the numbered operations of one worker or emitter feed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct SenderProgress {
     pub(crate) has_linked: bool,
     /// The position of the last operation that the shards have been sent.
     pub(crate) passed: u64,
@@ -135,8 +135,8 @@ impl Causes {
 
     /// This node's progress through the operations of the worker or emitter feed `source`. `None` if `source` is
     /// unknown and the table has no room for it.
-    pub(crate) fn standing(&self, source: u64) -> Option<Standing> {
-        self.0.lock().standing(source, clock::now())
+    pub(crate) fn progress_of(&self, source: u64) -> Option<SenderProgress> {
+        self.0.lock().progress_of(source, clock::now())
     }
 
     /// The bulk joins, leaves and disconnects that have arrived from `source`, and that some shard has not applied yet.
@@ -166,12 +166,12 @@ impl Causes {
     /// it.
     pub(crate) async fn reached(&self, (source, position): Cause) {
         loop {
-            let (standing, advanced) = {
+            let (progress, advanced) = {
                 let mut table = self.0.lock();
-                (table.standing(source, clock::now()), table.advanced(source))
+                (table.progress_of(source, clock::now()), table.advanced(source))
             };
-            match standing.zip(advanced).filter(|(standing, _)| standing.reached < position) {
-                Some((standing, advanced)) if standing.passed < position => advanced.await,
+            match progress.zip(advanced).filter(|(progress, _)| progress.reached < position) {
+                Some((progress, advanced)) if progress.passed < position => advanced.await,
                 Some(_) => sleep(APPLIED_POLL).await,
                 None => return,
             }
@@ -182,7 +182,7 @@ impl Causes {
     /// is the waiting link's total delay.
     pub(crate) async fn overdue(&self, source: u64, lag: &mut Duration) {
         let mut length = Duration::ZERO;
-        while let Some(Standing { passed, reached, quiet, .. }) = self.standing(source) {
+        while let Some(SenderProgress { passed, reached, quiet, .. }) = self.progress_of(source) {
             // `reached > passed` means that an earlier bulk operation of `source` has timed out and is still missing.
             // The link then does not wait for `REMOVAL_LAG_MAX` again.
             if length >= REMOVAL_WAIT_MAX || (quiet >= REMOVAL_QUIET && (*lag >= REMOVAL_LAG_MAX || reached > passed)) {
@@ -319,7 +319,7 @@ impl Sender<'_> {
             if length >= WAIT_MAX {
                 overdue.extend(stamp.first().map(|(source, _)| *source));
             }
-            overdue.into_iter().for_each(|source| self.excuse(source, metrics));
+            overdue.into_iter().for_each(|source| self.exempt(source, metrics));
         }
     }
 
@@ -340,8 +340,8 @@ impl Sender<'_> {
         late
     }
 
-    fn excuse(&self, source: u64, metrics: &Metrics) {
-        if self.causes.0.lock().excuse(source, clock::now()) {
+    fn exempt(&self, source: u64, metrics: &Metrics) {
+        if self.causes.0.lock().exempt(source, clock::now()) {
             metrics.worker_cause_timeouts.inc();
             warn_limited!(
                 sender = %source.to_be_bytes().escape_ascii(),

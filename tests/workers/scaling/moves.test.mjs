@@ -89,7 +89,7 @@ describe("in either language", { concurrency: 3 }, () => {
     assert.deepEqual([unbalanced.spread, unbalanced.total("disconnects")], [[60, 0], 0]);
   });
 
-  test("by default a lasting wait moves clients only after the cluster has grown", async (t) => {
+  test("by default a sustained queueing delay moves clients only after the cluster has grown", async (t) => {
     const service = await startReplicas("node", 2, { test: t, balancing: { routing: "random" } });
     const [[first], users] = [service.instances, new Users(service)];
     await service.switchTo([first]);

@@ -1,6 +1,6 @@
 //! The recent removals from each slot's stored history, by deletions and by sorting.
 //!
-//! The stored frames are the lasting record. This cache covers the time in which a backfill page or a merged frame
+//! The stored frames are the durable record. This cache covers the time in which a backfill page or a merged frame
 //! can still refer to removed frames.
 
 use std::{

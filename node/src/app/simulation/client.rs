@@ -33,7 +33,7 @@ struct Transport {
     /// When each event that has no ack was sent, by its ack id.
     unacked: BTreeMap<u64, Ms>,
     /// The events with lower ack ids were sent before the end of a fault that concerns the client.
-    excused_acks: u64,
+    exempt_acks: u64,
 }
 
 impl Transport {
@@ -148,16 +148,16 @@ impl Client {
                     response,
                     is_connected: false,
                     unacked: BTreeMap::new(),
-                    excused_acks: 0,
+                    exempt_acks: 0,
                 }
             });
             return Ok(());
         };
         if ledger.faults.concern(self.number) {
-            transport.excused_acks = self.next_ack;
+            transport.exempt_acks = self.next_ack;
         } else {
             let overdue =
-                transport.unacked.extract_if(..transport.excused_acks, |_, sent| ledger.now > *sent + DELAY_MAX);
+                transport.unacked.extract_if(..transport.exempt_acks, |_, sent| ledger.now > *sent + DELAY_MAX);
             ledger.lost_acks += overdue.count() as u64;
         }
         if transport.unacked.values().any(|sent| ledger.now > sent + DELAY_MAX) && !ledger.may_delay(self.number) {

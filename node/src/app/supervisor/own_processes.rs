@@ -25,10 +25,10 @@ const UNDECIDED: &str = "the application runs several processes without an adapt
 const SIBLING_TIME: Duration = Duration::from_secs(2);
 /// How long several processes without an adapter may serve before the supervisor objects. In this time an old process
 /// can exit, or the application can set its adapter.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Replaces `PATIENCE` if the application has loaded an adapter's package, because it may be waiting for the adapter's
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Replaces `TIMEOUT` if the application has loaded an adapter's package, because it may be waiting for the adapter's
 /// database.
-const ADAPTER_PATIENCE: Duration = Duration::from_secs(30);
+const ADAPTER_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether the operator has set no flag or key that determines whether the application's processes share their rooms.
@@ -56,8 +56,8 @@ pub(super) fn check(node: &NodeState, members: &Members, has_adapter: bool, proc
 pub(super) async fn watch(node: &NodeState, members: &Members) {
     while is_undecided(&node.settings().config) {
         members.until(|all| all.values().filter(|member| member.lacks_adapter()).count() > 1).await;
-        let patience = if members.all().values().any(|it| it.expects_adapter) { ADAPTER_PATIENCE } else { PATIENCE };
-        if timeout(patience, until(|| servers(node, members) < 2)).await.is_err() {
+        let limit = if members.all().values().any(|it| it.expects_adapter) { ADAPTER_TIMEOUT } else { TIMEOUT };
+        if timeout(limit, until(|| servers(node, members) < 2)).await.is_err() {
             return objections::raise(node, members, UNDECIDED).unwrap_or_else(|why| drop(members.site().refuse(why)));
         }
         sleep(CHECK_INTERVAL).await;

@@ -22,7 +22,7 @@ use super::{
     members::{Linger, Member},
     output::Output,
     preload,
-    returns::{Decisions, Returns},
+    readmission::{Decisions, Readmission},
     runner::{Change, Runner, STARTED_AFTER},
     stock,
     stragglers::Stragglers,
@@ -72,7 +72,7 @@ enum Fault {
 /// What remains to be done for an old process that will be stopped.
 struct Handover {
     is_settled: bool,
-    returns: Option<Returns>,
+    readmission: Option<Readmission>,
 }
 
 /// The view of a new execution, while the execution itself is watched for its exit.
@@ -108,7 +108,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
 
     /// Stops the old process, waits until the other runners at `stopped` have done so, and starts the new one.
     pub(super) async fn restart(self, stopped: &Barrier) -> Result<(), Failure> {
-        let returns = self.runner.current().and_then(|old| self.returns(old, Decisions::default()));
+        let readmission = self.runner.current().and_then(|old| self.readmission(old, Decisions::default()));
         self.progress("stopping the old process");
         // The process that has served saves its state last.
         self.stragglers.stop().await;
@@ -125,9 +125,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
         let candidate = Candidate::of(&new);
         let serves = async {
             self.probe(&candidate, true).await?;
-            let Some(returns) = returns else { return Ok(()) };
+            let Some(readmission) = readmission else { return Ok(()) };
             self.progress("waiting for clients to return");
-            match returns.check(&candidate.workers, Duration::ZERO).await {
+            match readmission.check(&candidate.workers, Duration::ZERO).await {
                 // An application with its sessions in memory does that after every restart.
                 Err(why) if self.options.strategy == Strategy::Restart => self.warn(&why),
                 result => result.map_err(Fault::Failed)?,
@@ -211,8 +211,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
         self.node.reloads.update(|report| report.warning = Some(text.to_owned()));
     }
 
-    fn returns(&self, old: &Execution<'a>, before: Decisions) -> Option<Returns> {
-        Returns::expect(&old.workers(), before).filter(|_| !self.options.force)
+    fn readmission(&self, old: &Execution<'a>, before: Decisions) -> Option<Readmission> {
+        Readmission::expect(&old.workers(), before).filter(|_| !self.options.force)
     }
 
     /// Returns what the old process has held since its start. Fails if that is certainly exclusive.
@@ -299,15 +299,15 @@ impl<'s, 'a> Replacement<'s, 'a> {
     async fn hand_over(&self, old: &Execution<'a>, new: &Workers<'a>) -> Result<Handover, Fault> {
         self.progress("waiting for the handlers and HTTP responses of the old process");
         let is_settled = old.settle(Occasion::Reload).await;
-        let mut returns = self.returns(old, Decisions::of(new));
+        let mut readmission = self.readmission(old, Decisions::of(new));
         // The keys of `workers.route_by` must leave a worker on all nodes at once.
         let can_return =
             !is_settled && !old.workers().is_hung() && self.node.settings().config.workers.route_by.is_none();
-        if let Some(returns) = returns.take_if(|_| can_return) {
+        if let Some(readmission) = readmission.take_if(|_| can_return) {
             self.progress("waiting for clients to return");
-            returns.check(new, old.workers().evacuate(Occasion::Reload.window())).await.map_err(Fault::Failed)?;
+            readmission.check(new, old.workers().evacuate(Occasion::Reload.window())).await.map_err(Fault::Failed)?;
         }
-        Ok(Handover { is_settled, returns })
+        Ok(Handover { is_settled, readmission })
     }
 
     async fn discard(&self, new: Execution<'a>, old: &Workers<'a>, fault: Fault) -> Failure {
@@ -327,15 +327,22 @@ impl<'s, 'a> Replacement<'s, 'a> {
     }
 
     /// Stops the old process. Its successor is restarted if it crashes meanwhile, and the reload then fails.
-    async fn retire(&mut self, new: Execution<'a>, Handover { is_settled, returns }: Handover) -> Result<(), Failure> {
+    async fn retire(
+        &mut self,
+        new: Execution<'a>,
+        Handover { is_settled, readmission }: Handover,
+    ) -> Result<(), Failure> {
         let Candidate { workers, output, .. } = Candidate::of(&new);
         let Some(old) = self.runner.replace(new).await else { return Ok(()) };
         self.progress("stopping the old process");
         let links = old.workers().links();
         let admits = async {
-            let Some(returns) = returns else { return Ok(()) };
+            let Some(readmission) = readmission else { return Ok(()) };
             until(|| links.iter().all(|link| link.has_ended() || link.connections() == 0)).await;
-            returns.check(&workers, Duration::ZERO).await.map_err(|why| format!("{why}, and the old one has stopped"))
+            readmission
+                .check(&workers, Duration::ZERO)
+                .await
+                .map_err(|why| format!("{why}, and the old one has stopped"))
         };
         let earlier = self.limit_predecessors();
         let mut retired = pin!(async { tokio::join!(old.finish(Occasion::Reload, is_settled), admits, earlier).1 });

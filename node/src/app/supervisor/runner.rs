@@ -269,8 +269,8 @@ impl<'a> Runner<'a> {
         }
         self.due = Instant::now() + SLOW_START;
         let reason = preload::explain(obstacle, execution.processes(), &workers).await;
-        let is_lasting = self.findings.suspected.replace(reason.clone()).as_ref() == Some(&reason);
-        if is_lasting && self.findings.reported.as_ref() != Some(&reason) {
+        let is_repeated = self.findings.suspected.replace(reason.clone()).as_ref() == Some(&reason);
+        if is_repeated && self.findings.reported.as_ref() != Some(&reason) {
             tracing::warn!(pid, reason, pages = workers.serves_only_pages(), "the application does not serve yet");
             self.findings.reported = Some(reason);
         }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Coordinator, STATUS_TIMEOUT,
-    decision::{self, Decision, Move, Standing},
+    decision::{self, Decision, LoadReport, Move},
     follow_up::{CLUSTER_CHANGED, FollowUp, STOPPED},
     plan::{self, MemberLoad},
     run::{RebalanceCommand, Rebalancer, members},
@@ -43,7 +43,7 @@ const ROUND: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Call {
-    /// Requests the node's load report. The reply is a [`Standing`].
+    /// Requests the node's load report. The reply is a [`LoadReport`].
     Report,
     /// Makes the node begin to disconnect clients. The reply is an encoded `RebalanceProgress`.
     Begin(RebalanceCommand),
@@ -52,7 +52,7 @@ pub(super) enum Call {
 /// Handles a peer's encoded `Call`, and returns the reply. `None` if the request is malformed.
 pub(crate) fn reply(local: &Rebalancer, request: &[u8]) -> Option<Vec<u8>> {
     Some(match serde_json::from_slice(request).ok()? {
-        Call::Report => json(&local.standing()),
+        Call::Report => json(&local.report()),
         Call::Begin(command) => local.begin_for_peer(command).encode().into(),
     })
 }
@@ -97,7 +97,7 @@ fn sample(context: &Context) -> Sample {
 
 async fn consider(coordinator: &Coordinator) {
     let Coordinator { context, local, .. } = coordinator;
-    let (own, first) = (local.standing(), members(context).iter().map(|(node, _)| *node).min());
+    let (own, first) = (local.report(), members(context).iter().map(|(node, _)| *node).min());
     let compares = own.evens && first == Some(context.node) && local.watch(|watch| watch.is_comparison_due());
     // Keep checking after this node has disconnected clients, because they may overload the node that they reconnect
     // to.
@@ -105,11 +105,11 @@ async fn consider(coordinator: &Coordinator) {
     if !relieves && !compares {
         return;
     }
-    let Some((loads, standings)) = gather(context, own.clone()).await else { return };
+    let Some((loads, reports)) = gather(context, own.clone()).await else { return };
     let counts: Vec<MemberLoad> = loads.iter().map(|(_, load)| load.clone()).collect();
     let Ok(even) = plan::plan(&counts, None) else { return };
     let decide = if relieves { decision::for_overload } else { decision::for_new_nodes };
-    let is_decided = match decide(&standings, &even) {
+    let is_decided = match decide(&reports, &even) {
         Decision::Move(next) if loads[next.leader].0 == context.node => carry_out(coordinator, loads, next).await,
         Decision::Move(_) | Decision::Later => false,
         Decision::Stay => true,
@@ -122,7 +122,7 @@ async fn consider(coordinator: &Coordinator) {
 }
 
 /// Collects the load reports of all nodes, sorted by ordinal. `None` unless every node is alive and replies.
-async fn gather(context: &Context, own: Standing) -> Option<(Vec<(NodeId, MemberLoad)>, Vec<Standing>)> {
+async fn gather(context: &Context, own: LoadReport) -> Option<(Vec<(NodeId, MemberLoad)>, Vec<LoadReport>)> {
     let view = context.mesh.as_ref()?.view();
     let peers: Vec<_> = running_peers(&view, context.node).collect();
     if peers.iter().any(|peer| peer.state != mesh::MemberState::Alive) {
@@ -134,8 +134,8 @@ async fn gather(context: &Context, own: Standing) -> Option<(Vec<(NodeId, Member
         all.push((peer.node, peer.name.clone(), reply.ok()?));
     }
     all.sort_by_key(|(node, ..)| *node);
-    let split = |(node, name, standing): (NodeId, String, Standing)| {
-        ((node, MemberLoad { name, state: MemberState::Alive, connections: Some(standing.connections) }), standing)
+    let split = |(node, name, report): (NodeId, String, LoadReport)| {
+        ((node, MemberLoad { name, state: MemberState::Alive, connections: Some(report.connections) }), report)
     };
     Some(all.into_iter().map(split).unzip())
 }

@@ -29,7 +29,7 @@ const UNEVEN_PERCENT: u64 = 15;
 /// A node's load report, from which automatic rebalances are decided. Times are in seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Standing {
+pub(super) struct LoadReport {
     pub(super) connections: u64,
     /// The node's open connections. Handshakes that still wait are left out, because they may end up on another node.
     pub(super) sessions: u64,
@@ -62,7 +62,7 @@ pub(super) struct Standing {
     pub(super) is_paused: bool,
 }
 
-impl Standing {
+impl LoadReport {
     /// The time since the node began to disconnect clients because it was overloaded. `None` after `OVERSHOOT_S`, when
     /// those clients no longer count as the cause of another node's overload.
     pub(super) fn recent_relief_s(&self) -> Option<u64> {
@@ -90,16 +90,16 @@ pub(super) enum Decision {
 
 /// Decides whether overloaded nodes should disconnect clients, and how many. `even` is the plan that would even out the
 /// connections.
-pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
-    let is_stable = |it: &Standing| it.ready_s > 0 && !it.is_paused && it.departure_s.is_none_or(|s| s >= STABLE_S);
+pub(super) fn for_overload(nodes: &[LoadReport], even: &Plan) -> Decision {
+    let is_stable = |it: &LoadReport| it.ready_s > 0 && !it.is_paused && it.departure_s.is_none_or(|s| s >= STABLE_S);
     if !nodes.iter().all(is_stable) || !nodes.iter().any(|it| it.is_calm && it.ready_s > NOTICED_S) {
         return Decision::Later;
     }
-    let follows = |node: &Standing| {
+    let follows = |node: &LoadReport| {
         let mut reliefs = nodes.iter().filter_map(|it| it.relieved_s);
         reliefs.any(|ago| (node.behind_s..node.behind_s + FOLLOWS_S).contains(&ago))
     };
-    let plan = |motive, limit: &dyn Fn(&Standing) -> Option<u64>| {
+    let plan = |motive, limit: &dyn Fn(&LoadReport) -> Option<u64>| {
         let limits: Vec<u64> = nodes.iter().map(|it| limit(it).unwrap_or(0)).collect();
         let leader = limits.iter().position(|limit| *limit > 0)?;
         // With the target 0, an overloaded node disconnects its whole limit, even if it then falls below the mean.
@@ -109,19 +109,19 @@ pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
     // Confirm that growth with all nodes, because it may have been the start of a rollout, or the return of a node
     // whose departure only others have seen.
     let is_larger = nodes.iter().all(|it| it.former_size < nodes.len());
-    let is_overloaded = |it: &Standing| it.overload.is_some_and(|why| why != Motive::Wait || it.evens || is_larger);
+    let is_overloaded = |it: &LoadReport| it.overload.is_some_and(|why| why != Motive::Wait || it.evens || is_larger);
     // A node with a growing backlog disconnects two thirds of its clients. If all left, as on a plain Socket.IO server,
     // they would overload the other nodes while this one takes no handshakes.
     let most =
-        |it: &Standing| (it.overload == Some(Motive::Backlog) && !follows(it)).then(|| it.sessions - it.sessions / 3);
+        |it: &LoadReport| (it.overload == Some(Motive::Backlog) && !follows(it)).then(|| it.sessions - it.sessions / 3);
     // Disconnect a third more than the excess over the mean, because some clients reconnect to the same node, and its
     // backlog has to shrink meanwhile.
-    let excess = |it: &Standing| {
+    let excess = |it: &LoadReport| {
         (is_overloaded(it) && it.sessions > even.target).then(|| ((it.sessions - even.mean) * 4 / 3).min(it.sessions))
     };
     // If a node's delay grows although it has no excess of connections, its clients cause more load than others. It
     // then disconnects a third of them, once.
-    let third = |it: &Standing| {
+    let third = |it: &LoadReport| {
         (is_overloaded(it) && it.is_growing && !follows(it) && it.relieved_s.is_none_or(|ago| ago >= it.behind_s))
             .then_some(it.sessions / 3)
     };
@@ -134,10 +134,10 @@ pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
 
 /// Plans a correction if the load balancer has sent too many clients of a recent rebalance to one node. The first node
 /// that disconnected clients in that rebalance coordinates.
-fn overshoot(nodes: &[Standing], even: &Plan) -> Option<Move> {
+fn overshoot(nodes: &[LoadReport], even: &Plan) -> Option<Move> {
     let leader = nodes.iter().position(|it| it.recent_relief_s().is_some())?;
-    let moved_s = nodes.iter().filter_map(Standing::recent_relief_s).max()?;
-    let limit = |it: &Standing| {
+    let moved_s = nodes.iter().filter_map(LoadReport::recent_relief_s).max()?;
+    let limit = |it: &LoadReport| {
         let is_harmed = it.is_rising && it.behind_s < moved_s && (it.evens || it.behind_s > 0);
         if is_harmed && it.sessions > even.target { it.gained.min(it.sessions - even.mean) } else { 0 }
     };
@@ -146,7 +146,7 @@ fn overshoot(nodes: &[Standing], even: &Plan) -> Option<Move> {
 }
 
 /// Decides whether to even out the connections after a node has joined. The first of `nodes` coordinates.
-pub(super) fn for_new_nodes(nodes: &[Standing], even: &Plan) -> Decision {
+pub(super) fn for_new_nodes(nodes: &[LoadReport], even: &Plan) -> Decision {
     if !nodes.iter().all(|it| it.ready_s >= STABLE_S && it.behind_s == 0 && !it.is_paused) {
         return Decision::Later;
     }

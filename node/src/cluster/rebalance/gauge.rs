@@ -8,7 +8,7 @@ use crate::{state::motive::Motive, worker::link::wait::BEHIND};
 
 /// The number of consecutive samples, one per second, for which the queueing delay must be high to count as an
 /// overload.
-const LASTING: usize = 5;
+const SUSTAINED: usize = 5;
 /// The number of samples from which the trend of the queueing delay is computed.
 const TREND: usize = 10;
 /// The least growth of the queueing delay over `TREND` samples that does not count as noise.
@@ -54,28 +54,30 @@ impl Gauge {
     }
 
     /// For how many of the latest samples in a row the queueing delay was at least `BEHIND`.
-    fn lasting(&self) -> usize {
+    fn samples_behind(&self) -> usize {
         self.waits.iter().rev().take_while(|wait| **wait >= BEHIND).count()
     }
 
-    /// Whether the queueing delay has stayed at or above `CALM` for `LASTING` samples, and is now higher than in the
+    /// Whether the queueing delay has stayed at or above `CALM` for `SUSTAINED` samples, and is now higher than in the
     /// first of them.
     pub(super) fn is_rising(&self) -> bool {
-        self.waits.iter().nth_back(LASTING - 1).is_some_and(|earlier| self.latest > *earlier)
+        self.waits.iter().nth_back(SUSTAINED - 1).is_some_and(|earlier| self.latest > *earlier)
     }
 
     pub(super) fn is_growing(&self) -> bool {
         // Compare the older and the newer half of the samples by their minimum, which a single slow handler does not
         // raise.
         let least = |skip| self.waits.iter().skip(skip).take(TREND / 2).min().copied().unwrap_or_default();
-        self.lasting() == TREND && least(TREND / 2) >= least(0) + CHANGE_MIN / 2 && self.latest > least(TREND / 2)
+        self.samples_behind() == TREND
+            && least(TREND / 2) >= least(0) + CHANGE_MIN / 2
+            && self.latest > least(TREND / 2)
     }
 
     pub(super) fn overload(&self, ping_timeout: Duration) -> Option<Motive> {
         if self.latest > ping_timeout && self.is_growing() {
             Some(Motive::Backlog)
         } else {
-            (self.lasting() >= LASTING).then_some(Motive::Wait)
+            (self.samples_behind() >= SUSTAINED).then_some(Motive::Wait)
         }
     }
 
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_growing_wait_is_lasting_after_five_seconds_and_a_backlog_beyond_the_ping_timeout() {
+    fn a_growing_queueing_delay_is_overload_after_five_seconds_and_a_backlog_beyond_the_ping_timeout() {
         let found = findings((0..100).map(|second| (second * 250, false)));
         let first = |motive| found.iter().position(|it| *it == Some(motive));
         assert_eq!((first(Motive::Wait), first(Motive::Backlog)), (Some(8), Some(81)));

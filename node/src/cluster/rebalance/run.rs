@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{decision::Standing, tally::Tally, watch::Watch};
+use super::{decision::LoadReport, tally::Tally, watch::Watch};
 use crate::{
     cluster::shedder::Shedder,
     runtime::{clock, pace::Pace},
@@ -88,11 +88,10 @@ impl Rebalancer {
         access(&mut self.watch.lock())
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn report(&self) -> LoadReport {
         let (settings, connections) = (self.context.settings(), self.context.open_connections() as u64);
-        let standing =
-            self.watch(|watch| watch.standing(settings.config.cluster.balance, settings.session.ping_timeout));
-        Standing { connections, ..standing }
+        let report = self.watch(|watch| watch.report(settings.config.cluster.balance, settings.session.ping_timeout));
+        LoadReport { connections, ..report }
     }
 
     /// Handles a peer's request. While this node coordinates rounds, it reports that the rebalance goes on.

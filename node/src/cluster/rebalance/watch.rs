@@ -6,7 +6,7 @@ use std::{collections::VecDeque, time::Duration};
 use mesh::NodeId;
 
 use super::{
-    decision::{OVERSHOOT_S, STABLE_S, Standing},
+    decision::{LoadReport, OVERSHOOT_S, STABLE_S},
     gauge::Gauge,
 };
 use crate::{config::Balancing, state::motive::Motive};
@@ -49,7 +49,7 @@ pub(super) struct Watch {
     departed_at: Option<u64>,
     /// When the cluster last grew beyond its earlier size while this node had clients.
     grown_at: Option<u64>,
-    /// The largest size of the cluster before members recently left. See [`Standing::former_size`].
+    /// The largest size of the cluster before members recently left. See [`LoadReport::former_size`].
     former_size: usize,
     /// Whether a node has joined since the nodes' connection counts were last compared.
     has_new_nodes: bool,
@@ -92,7 +92,7 @@ impl Watch {
     }
 
     /// Builds this node's load report. The caller fills in `connections`.
-    pub(super) fn standing(&self, balancing: Balancing, ping_timeout: Duration) -> Standing {
+    pub(super) fn report(&self, balancing: Balancing, ping_timeout: Duration) -> LoadReport {
         let has_grown = self.grown_at.is_some_and(|at| self.now < at + GROWTH_S);
         let is_wanted = |motive: &Motive| match balancing {
             Balancing::Never => false,
@@ -100,7 +100,7 @@ impl Watch {
             Balancing::Even => true,
         };
         let sessions = self.sessions.back().copied().unwrap_or(0);
-        Standing {
+        LoadReport {
             sessions,
             gained: self.sessions.iter().min().map_or(0, |least| sessions - least),
             ready_s: self.ready_s,
@@ -114,7 +114,7 @@ impl Watch {
             is_growing: self.gauge.is_growing(),
             relieved_s: self.relieved_at.map(|at| self.now - at),
             is_paused: self.now < self.paused_until,
-            ..Standing::default()
+            ..LoadReport::default()
         }
     }
 
@@ -156,7 +156,7 @@ mod tests {
 
     /// Feeds `seconds` samples to `watch`, each with a queueing delay of 2 s and one more session. `generations` has
     /// the generation of node 0, node 1 and so on.
-    fn pass(watch: &mut Watch, seconds: u64, generations: &[u64]) -> Standing {
+    fn pass(watch: &mut Watch, seconds: u64, generations: &[u64]) -> LoadReport {
         for _ in 0..seconds {
             let members = (0..).map(NodeId).zip(generations.iter().copied()).collect();
             watch.sample(Sample {
@@ -166,7 +166,7 @@ mod tests {
                 wait: (Duration::from_secs(2), false),
             });
         }
-        watch.standing(Balancing::Even, Duration::from_secs(20))
+        watch.report(Balancing::Even, Duration::from_secs(20))
     }
 
     #[test]
@@ -221,15 +221,15 @@ mod tests {
         for (seconds, generations) in steps {
             pass(watch, *seconds, generations);
         }
-        watch.standing(Balancing::Backlog, Duration::from_secs(20)).overload == Some(Motive::Wait)
+        watch.report(Balancing::Backlog, Duration::from_secs(20)).overload == Some(Motive::Wait)
     }
 
     #[test]
-    fn by_default_a_lasting_wait_counts_for_two_minutes_after_the_cluster_has_grown() {
+    fn by_default_a_sustained_queueing_delay_counts_for_two_minutes_after_the_cluster_has_grown() {
         let mut watch = Watch::default();
         assert!(!counts_wait(&mut watch, &[(1, &[1]), (30, &[1, 1])]), "the cluster has only formed");
         assert!(counts_wait(&mut watch, &[(GROWTH_S, &[1, 1, 1])]));
-        assert_eq!(watch.standing(Balancing::Never, Duration::from_secs(20)).overload, None);
+        assert_eq!(watch.report(Balancing::Never, Duration::from_secs(20)).overload, None);
         assert!(!counts_wait(&mut watch, &[(1, &[1, 1, 1])]));
     }
 
@@ -247,11 +247,11 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_wait_moves_clients_only_on_request() {
+    fn a_sustained_queueing_delay_moves_clients_only_on_request() {
         let mut watch = Watch::default();
         assert_eq!(pass(&mut watch, 30, &[1]).overload, Some(Motive::Wait));
         for balancing in [Balancing::Never, Balancing::Backlog] {
-            assert_eq!(watch.standing(balancing, Duration::from_secs(20)).overload, None);
+            assert_eq!(watch.report(balancing, Duration::from_secs(20)).overload, None);
         }
     }
 }

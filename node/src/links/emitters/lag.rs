@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_lags_after_lasting_delays_and_until_it_has_long_been_prompt() {
+    fn a_node_counts_as_lagging_after_sustained_delays_and_until_it_has_long_replied_in_time() {
         let mut lag = Lag::new(clock::now());
         assert_eq!(confirm(&mut lag, &[10; 1_000], 0), Pace::Awaited);
         assert_eq!(confirm(&mut lag, &[300], 0), Pace::Awaited);

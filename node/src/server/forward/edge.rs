@@ -173,7 +173,7 @@ pub(crate) async fn upgrade(
         let id = &sid.to_string();
         let compressed = window.map(|window| CompressedUpgrade { window_bits: window.bits(), sid: id }.encode());
         if let Some(head) = compressed.or_else(|| is_bare.then(|| BareUpgrade { sid: id }.encode())) {
-            match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, window.is_some()).await {
+            match finish(open_pipe(context, sid, PipeUse::LongLived, head).await?, window.is_some()).await {
                 // That node does not compress.
                 Err(ForwardError::Lost) => {}
                 result => return result,
@@ -233,7 +233,7 @@ pub(crate) async fn request_disconnect(shard: Rc<Shard>, sid: Sid) {
 pub(super) async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardError> {
     let lasts = match what {
         What::Poll | What::Post | What::Leave => PipeUse::Brief,
-        What::Upgrade => PipeUse::Lasting,
+        What::Upgrade => PipeUse::LongLived,
     };
     open_pipe(context, sid, lasts, Errand { what, sid: &sid.to_string() }.encode()).await
 }

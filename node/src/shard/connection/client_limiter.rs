@@ -178,7 +178,7 @@ impl ClientLimiter {
     }
 
     /// Keeps the input so far from counting as a flood, because it waits for a worker and not for a rate.
-    pub(crate) fn excuse_backlog(&mut self) {
+    pub(crate) fn exempt_backlog(&mut self) {
         if let Some(backlog) = self.backlog_mut() {
             backlog.received = 0;
         }

@@ -305,7 +305,7 @@ impl Gateway {
         };
         let (connections, many_reads) = (&self.workers.connections, self.pending.has_many_reads(key));
         if connections.is_moving(key) {
-            connection.limiter.excuse_backlog();
+            connection.limiter.exempt_backlog();
             // The move may be waiting for a handler that waits for this ack.
             if matches!(input, Input::Packet(Packet::Ack { .. })) && connections.takes_acks(key) {
                 return self.dispatch(key, input, now);

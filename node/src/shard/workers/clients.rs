@@ -7,7 +7,7 @@
 //! | `connections` | Which worker owns each connection |
 //! | `unseen` | The joins and leaves that a connection's worker has been sent, and has not confirmed yet |
 //! | `recent_leaves` | The namespaces that clients have just left |
-//! | `returns` | Which sockets belong to a client that has reconnected |
+//! | `reconnects` | Which sockets belong to a client that has reconnected |
 //! | `resume` | The connections that move between workers |
 //! | `claims` | The connections that wait until no other worker has their key of `workers.route_by` |
 //! | `sessions` | The sessions that the cluster holds for the workers' sockets |
@@ -17,7 +17,7 @@ pub(super) mod connections;
 pub(super) mod handshakes;
 pub(super) mod peers;
 pub(super) mod recent_leaves;
+pub(super) mod reconnects;
 pub(super) mod resume;
-pub(super) mod returns;
 pub(crate) mod sessions;
 pub(super) mod unseen;

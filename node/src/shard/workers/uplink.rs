@@ -179,7 +179,7 @@ impl<'a, G: Host> Uplink<'a, G> {
         let Some(owned) = gateway.workers_mut().connections.get_mut(key) else { return };
         owned.reserved.push(socket.clone());
         if has_replay {
-            owned.returns.note_connect(&owned.reserved, pid, auth, self.now);
+            owned.reconnects.note_connect(&owned.reserved, pid, auth, self.now);
         }
         if let Some(saved) = &mut owned.saved {
             saved.insert(socket.socket.clone(), auth);

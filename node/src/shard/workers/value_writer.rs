@@ -23,7 +23,7 @@ use crate::{
     metrics::DropReason,
     policy::value_log,
     runtime::{clock, pressure::Level},
-    worker::values::{self, Stamp, Write, seen::Standing},
+    worker::values::{self, Stamp, Write, seen::Freshness},
 };
 
 /// Queues a write of a retained event. `request` gets its reply when this write, or a newer one that replaces it, has
@@ -81,9 +81,9 @@ pub(super) fn check(gateway: &mut impl Host, log: RoomKey) {
 /// event still wins if its write arrives later.
 pub(crate) fn complete_check(gateway: &mut impl Host, log: &RoomKey, history: &History, now: Instant) {
     let shared = gateway.env().context.workers.values();
-    let standing = shared.seen().compare(log, &history.frames, shared.now_us());
+    let freshness = shared.seen().compare(log, &history.frames, shared.now_us());
     let value = values::newest(&history.frames).filter(|frame| !values::is_removal(frame));
-    let (Standing::Behind(last), Some(value)) = (standing, value) else { return shared.seen().note_checked(log) };
+    let (Freshness::Behind(last), Some(value)) = (freshness, value) else { return shared.seen().note_checked(log) };
     let stamp = Stamp { time_us: Stamp::of(value).time_us.saturating_add(1), ..last };
     // If the write cannot be queued now, a later check retries: checks repeat until one finds the event deleted.
     if let Some(write) = shared.try_write(log.clone(), stamp, None) {

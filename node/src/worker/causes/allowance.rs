@@ -1,6 +1,6 @@
 //! Limits how long the late operations of one instance delay those of the others. It reads no clock.
 //!
-//! An instance that uses up its time budget is *excused*: no link waits for its operations for `EXCUSED_FOR`.
+//! An instance that uses up its time budget is *exempt*: no link waits for its operations for `EXEMPT_FOR`.
 //!
 //! Invariant: a period is charged once, however many links wait during it.
 
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 const BUDGET: Duration = Duration::from_millis(250);
 /// While the instance delays no link, its budget refills at 1/N of the elapsed time.
 const REFILL_DIVISOR: u32 = 10;
-const EXCUSED_FOR: Duration = Duration::from_secs(10);
+const EXEMPT_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Allowance {
     spent: Duration,
     charged_at: Option<Instant>,
-    excused_until: Option<Instant>,
+    exempt_until: Option<Instant>,
 }
 
 impl Allowance {
@@ -29,15 +29,15 @@ impl Allowance {
     }
 
     /// Exempts the instance from causal order for a while. Returns false if it was exempt already.
-    pub(super) fn excuse(&mut self, now: Instant) -> bool {
-        let is_new = !self.is_excused(now);
+    pub(super) fn exempt(&mut self, now: Instant) -> bool {
+        let is_new = !self.is_exempt(now);
         if is_new {
-            self.excused_until = Some(now + EXCUSED_FOR);
+            self.exempt_until = Some(now + EXEMPT_FOR);
         }
         is_new
     }
 
-    pub(super) fn is_excused(&self, now: Instant) -> bool {
-        self.excused_until.is_some_and(|until| now < until)
+    pub(super) fn is_exempt(&self, now: Instant) -> bool {
+        self.exempt_until.is_some_and(|until| now < until)
     }
 }

@@ -1,7 +1,7 @@
 //! Tracks the bulk joins, leaves and disconnects of each worker and emitter feed. It reads no clock. All three are
 //! called *removals*, because even a join takes a socket out of the broadcasts that except its room.
 //!
-//! Invariant: a removal is [reached](Progress::reached) only when every shard has applied it, or it is *settled*: it
+//! Invariant: a removal is [reached](BulkProgress::reached) only when every shard has applied it, or it is *settled*: it
 //! has timed out, and the node closes the connections that it would change.
 
 use std::{
@@ -87,7 +87,7 @@ impl Check {
 
 /// Tracks which bulk joins, leaves and disconnects of one worker or emitter feed have taken effect on this node.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct BulkProgress {
     /// No link waits for the bulk operations up to this position. After a timeout, the sockets that they would change
     /// have been closed instead.
     settled: u64,
@@ -98,7 +98,7 @@ pub(super) struct Progress {
     overtaken: Vec<Arc<Bulk>>,
 }
 
-impl Progress {
+impl BulkProgress {
     pub(super) fn push(&mut self, bulk: &Arc<Bulk>) {
         self.forget_applied();
         self.unapplied.push_back((bulk.position, Arc::downgrade(bulk)));

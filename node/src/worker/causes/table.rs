@@ -14,10 +14,10 @@ use mesh::NodeId;
 use tokio::sync::{Notify, futures::OwnedNotified};
 
 use super::{
-    Cause, ChangedRooms, Stamp, Standing, Version,
+    Cause, ChangedRooms, SenderProgress, Stamp, Version,
     allowance::Allowance,
     backlog::Backlog,
-    removals::{Latest, Progress},
+    removals::{BulkProgress, Latest},
 };
 use crate::worker::command::Bulk;
 
@@ -55,7 +55,7 @@ struct Entry {
     used_at: Option<Instant>,
     /// When this entry's link last began or finished processing input.
     active_at: Option<Instant>,
-    removals: Progress,
+    removals: BulkProgress,
     advanced: Arc<Notify>,
 }
 
@@ -136,11 +136,11 @@ impl Table {
 
     /// This node's progress through the operations of the worker or emitter feed `source`. `None` if `source` is
     /// unknown and the table has no room for it.
-    pub(super) fn standing(&mut self, source: u64, now: Instant) -> Option<Standing> {
+    pub(super) fn progress_of(&mut self, source: u64, now: Instant) -> Option<SenderProgress> {
         let Entry { has_linked, is_busy, passed, active_at, removals, .. } = self.named(source, now)?;
         let quiet = active_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
         let quiet = if *is_busy { Duration::ZERO } else { quiet };
-        Some(Standing { has_linked: *has_linked, passed: *passed, reached: removals.reached(*passed), quiet })
+        Some(SenderProgress { has_linked: *has_linked, passed: *passed, reached: removals.reached(*passed), quiet })
     }
 
     pub(super) fn unapplied(&self, source: u64) -> Vec<Arc<Bulk>> {
@@ -203,11 +203,11 @@ impl Table {
         if has_ended || sender.passed < sender.owed {
             return false;
         }
-        let is_excused = self.allowances.get(&sender.node).is_some_and(|allowance| allowance.is_excused(now));
-        if is_excused {
+        let is_exempt = self.allowances.get(&sender.node).is_some_and(|allowance| allowance.is_exempt(now));
+        if is_exempt {
             sender.owed = position;
         }
-        !is_excused
+        !is_exempt
     }
 
     /// A future that completes when `source` makes progress or its link ends. `None` if the table has no entry for it.
@@ -229,8 +229,8 @@ impl Table {
     }
 
     /// Exempts the instance of `source` from causal order for a while. Returns false if it was exempt already.
-    pub(super) fn excuse(&mut self, source: u64, now: Instant) -> bool {
-        self.allowance_of(source).excuse(now)
+    pub(super) fn exempt(&mut self, source: u64, now: Instant) -> bool {
+        self.allowance_of(source).exempt(now)
     }
 
     fn allowance_of(&mut self, source: u64) -> &mut Allowance {

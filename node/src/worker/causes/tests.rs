@@ -77,7 +77,7 @@ fn a_link_waits_until_its_causes_are_passed_on_or_their_link_ends() {
 }
 
 #[test]
-fn a_late_instance_is_excused_for_ten_seconds_and_until_it_has_delivered() {
+fn a_late_instance_is_exempt_for_ten_seconds_and_until_it_has_delivered() {
     let scene = Scene::new();
     let (mut cause, _sibling, _other) = (scene.link(CAUSE, 2), scene.link(SIBLING, 2), scene.link(4, 3));
     assert_eq!([(CAUSE, 1), (SIBLING, 1), (4, 1)].map(|cause| scene.wait(cause)), [260, 0, 260]);

@@ -37,7 +37,7 @@ struct Entry {
 
 /// How the stored retained event of a room compares with the last such broadcast that this node has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Freshness {
     Current,
     /// This node has received the given event, but the store does not have it yet.
     Behind(Stamp),
@@ -88,22 +88,22 @@ impl Seen {
 
     /// Compares the last stored writes (`frames`) of the hidden room `log` with the last event that this node has
     /// received for it.
-    pub(crate) fn compare(&self, log: &RoomKey, frames: &[Arc<Frame>], now_us: u64) -> Standing {
+    pub(crate) fn compare(&self, log: &RoomKey, frames: &[Arc<Frame>], now_us: u64) -> Freshness {
         let (stored, last) = (newest(frames).map(|frame| Stamp::of(frame)), self.last(log));
         if let Some(last) = last {
             // If the received event is stored but is not the newest, a concurrent event has replaced it. The store is
             // then up to date too.
             let is_listed = |frame: &Arc<Frame>| Stamp::of(frame).event.filter(|it| it.is_unique()) == last.event;
             if stored.is_some_and(|stored| stored.event == last.event) || frames.iter().any(is_listed) {
-                return Standing::Current;
+                return Freshness::Current;
             }
             if stored.is_none_or(|stored| stored.time_us <= last.time_us) {
-                return Standing::Behind(last);
+                return Freshness::Behind(last);
             }
         }
         let expected_after = self.complete_since_us.max(now_us.saturating_sub(ARRIVAL_US));
         let is_expected = |stored: Stamp| stored.event.is_some() && stored.time_us > expected_after;
-        if stored.is_some_and(is_expected) { Standing::Ahead } else { Standing::Current }
+        if stored.is_some_and(is_expected) { Freshness::Ahead } else { Freshness::Current }
     }
 
     /// Drops old entries. Returns up to `count` hidden rooms that are due for a check, because the last event received
@@ -158,21 +158,21 @@ mod tests {
             seen.note(&log(), last, None, 10);
             seen.compare(&log(), &frames(writes), 20)
         };
-        let behind = |event| Standing::Behind(Stamp { time_us: 10, event: Some(event) });
+        let behind = |event| Freshness::Behind(Stamp { time_us: 10, event: Some(event) });
         assert_eq!([compare(second, &[]), compare(second, &[(5, Some(first))])], [behind(second); 2]);
-        assert_eq!(compare(second, &[(5, Some(first)), (8, Some(second))]), Standing::Current);
-        assert_eq!(compare(second, &[(8, Some(first)), (5, Some(second))]), Standing::Current);
-        assert_eq!(compare(second, &[(11, None)]), Standing::Current);
+        assert_eq!(compare(second, &[(5, Some(first)), (8, Some(second))]), Freshness::Current);
+        assert_eq!(compare(second, &[(8, Some(first)), (5, Some(second))]), Freshness::Current);
+        assert_eq!(compare(second, &[(11, None)]), Freshness::Current);
         assert_eq!(compare(on, &[(5, Some(on)), (8, Some(off))]), behind(on));
     }
 
     #[test]
     fn a_log_is_ahead_for_as_long_as_its_event_can_arrive() {
         let (mut seen, stored) = (Seen::default(), frames(&[(10, Some(EventKey::of_publish("a")))]));
-        assert_eq!(seen.compare(&log(), &stored, 9 + ARRIVAL_US), Standing::Ahead);
-        assert_eq!(seen.compare(&log(), &stored, 10 + ARRIVAL_US), Standing::Current);
+        assert_eq!(seen.compare(&log(), &stored, 9 + ARRIVAL_US), Freshness::Ahead);
+        assert_eq!(seen.compare(&log(), &stored, 10 + ARRIVAL_US), Freshness::Current);
         seen.note_missed(10);
-        assert_eq!(seen.compare(&log(), &stored, 11), Standing::Current);
+        assert_eq!(seen.compare(&log(), &stored, 11), Freshness::Current);
     }
 
     #[test]

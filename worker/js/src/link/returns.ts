@@ -18,7 +18,7 @@ const WAIT_TICKS = { first: 4, max: 1024 };
 /**
  * A tunnelled link that has not fallen back to TCP for this long (1 min) counts as stable, which resets `WAIT_TICKS`.
  */
-const LASTING_TICKS = 240;
+const STABLE_TICKS = 240;
 /** Each dial that fails adds a second to the time before the next, up to 10 s. */
 const RETRY_TICKS = { step: 4, max: 40 };
 
@@ -53,7 +53,7 @@ export class Returns {
   }
 
   #begin(link: Link, node: Node): Attempt {
-    for (const [other, { tick }] of this.#recent) if (tickCount() - tick >= LASTING_TICKS) this.#recent.delete(other);
+    for (const [other, { tick }] of this.#recent) if (tickCount() - tick >= STABLE_TICKS) this.#recent.delete(other);
     const wait = Math.min(2 * (this.#recent.get(node)?.wait ?? 0), WAIT_TICKS.max) || WAIT_TICKS.first;
     const attempt = { due: tickCount() + wait, failures: 0, wait };
     this.#attempts.set(link, attempt);

@@ -6,16 +6,16 @@ use super::{
 };
 use crate::api::MemberState;
 
-fn calm(connections: u64) -> Standing {
-    Standing { connections, sessions: connections, ready_s: 100, evens: true, is_calm: true, ..Standing::default() }
+fn calm(connections: u64) -> LoadReport {
+    LoadReport { connections, sessions: connections, ready_s: 100, evens: true, is_calm: true, ..LoadReport::default() }
 }
 
-fn overloaded(connections: u64, motive: Motive) -> Standing {
-    Standing { is_calm: false, overload: Some(motive), behind_s: 30, is_growing: true, ..calm(connections) }
+fn overloaded(connections: u64, motive: Motive) -> LoadReport {
+    LoadReport { is_calm: false, overload: Some(motive), behind_s: 30, is_growing: true, ..calm(connections) }
 }
 
-fn decide(decide: fn(&[Standing], &Plan) -> Decision, nodes: &[Standing]) -> Decision {
-    let load = |it: &Standing| MemberLoad {
+fn decide(decide: fn(&[LoadReport], &Plan) -> Decision, nodes: &[LoadReport]) -> Decision {
+    let load = |it: &LoadReport| MemberLoad {
         name: String::new(),
         state: MemberState::Alive,
         connections: Some(it.connections),
@@ -31,28 +31,28 @@ fn moved(decision: Decision) -> (Vec<u64>, usize) {
 
 #[test]
 fn a_backlog_moves_two_thirds_of_the_clients_of_its_node_and_no_others() {
-    let behind = Standing { overload: None, ..overloaded(90, Motive::Wait) };
+    let behind = LoadReport { overload: None, ..overloaded(90, Motive::Wait) };
     let nodes = [behind, overloaded(40, Motive::Backlog), calm(90), calm(0)];
     assert_eq!(moved(decide(for_overload, &nodes)), (vec![0, 27, 0, 0], 1));
 }
 
 #[test]
-fn a_lasting_wait_moves_the_excess_or_else_a_third_once() {
+fn a_sustained_queueing_delay_moves_the_excess_or_else_a_third_once() {
     let busy = overloaded(60, Motive::Wait);
     let nodes = [busy.clone(), busy.clone(), calm(60), calm(0), calm(0), calm(0)];
     assert_eq!(moved(decide(for_overload, &nodes)), (vec![40, 40, 0, 0, 0, 0], 0));
     assert_eq!(moved(decide(for_overload, &[calm(60), busy.clone()])), (vec![0, 20], 1));
-    let returning = Standing { sessions: 30, relieved_s: Some(5), ..busy };
+    let returning = LoadReport { sessions: 30, relieved_s: Some(5), ..busy };
     assert_eq!(decide(for_overload, &[calm(20), returning]), Decision::Stay);
-    for other in [Standing { relieved_s: Some(15), ..busy }, Standing { is_growing: false, ..busy }] {
+    for other in [LoadReport { relieved_s: Some(15), ..busy }, LoadReport { is_growing: false, ..busy }] {
         assert_eq!(decide(for_overload, &[calm(60), other]), Decision::Stay);
     }
 }
 
 #[test]
 fn without_the_flag_a_wait_counts_only_if_no_node_has_seen_a_cluster_of_this_size_shrink() {
-    let busy = Standing { evens: false, ..overloaded(60, Motive::Wait) };
-    let nodes = |former_size| [busy.clone(), Standing { former_size, ..calm(30) }, calm(0)];
+    let busy = LoadReport { evens: false, ..overloaded(60, Motive::Wait) };
+    let nodes = |former_size| [busy.clone(), LoadReport { former_size, ..calm(30) }, calm(0)];
     assert_eq!(moved(decide(for_overload, &nodes(2))), (vec![40, 0, 0], 0));
     assert_eq!(decide(for_overload, &nodes(3)), Decision::Stay);
 }
@@ -61,11 +61,11 @@ fn without_the_flag_a_wait_counts_only_if_no_node_has_seen_a_cluster_of_this_siz
 fn nothing_moves_without_a_calm_node_or_during_a_rollout() {
     let others = [
         overloaded(40, Motive::Backlog),
-        Standing { is_calm: false, ..calm(0) },
-        Standing { ready_s: 0, ..calm(0) },
-        Standing { ready_s: NOTICED_S, ..calm(0) },
-        Standing { departure_s: Some(STABLE_S - 1), ..calm(0) },
-        Standing { is_paused: true, ..calm(0) },
+        LoadReport { is_calm: false, ..calm(0) },
+        LoadReport { ready_s: 0, ..calm(0) },
+        LoadReport { ready_s: NOTICED_S, ..calm(0) },
+        LoadReport { departure_s: Some(STABLE_S - 1), ..calm(0) },
+        LoadReport { is_paused: true, ..calm(0) },
     ];
     for other in others {
         let nodes = [overloaded(40, Motive::Backlog), other];
@@ -75,7 +75,7 @@ fn nothing_moves_without_a_calm_node_or_during_a_rollout() {
 
 #[test]
 fn an_overload_that_follows_moved_clients_moves_only_an_excess() {
-    let relieved = |ago, connections| Standing { relieved_s: Some(ago), ..calm(connections) };
+    let relieved = |ago, connections| LoadReport { relieved_s: Some(ago), ..calm(connections) };
     let second = |connections| overloaded(connections, Motive::Backlog);
     assert_eq!(moved(decide(for_overload, &[relieved(40, 20), second(60)])), (vec![0, 26], 1));
     assert_eq!(decide(for_overload, &[relieved(40, 40), second(40)]), Decision::Stay);
@@ -97,26 +97,26 @@ fn new_nodes_get_their_share_unless_chance_explains_the_difference() {
 #[test]
 fn uneven_nodes_wait_for_a_stable_minute_and_need_the_setting_everywhere() {
     let with = |other| decide(for_new_nodes, &[calm(100), other]);
-    assert_eq!(with(Standing { ready_s: STABLE_S - 1, ..calm(0) }), Decision::Later);
-    assert_eq!(with(Standing { behind_s: 1, ..calm(0) }), Decision::Later);
-    assert_eq!(with(Standing { evens: false, ..calm(0) }), Decision::Stay);
+    assert_eq!(with(LoadReport { ready_s: STABLE_S - 1, ..calm(0) }), Decision::Later);
+    assert_eq!(with(LoadReport { behind_s: 1, ..calm(0) }), Decision::Later);
+    assert_eq!(with(LoadReport { evens: false, ..calm(0) }), Decision::Stay);
 }
 
 #[test]
 fn a_node_that_a_move_has_overloaded_passes_on_its_new_clients() {
-    let relieved = |ago| Standing { relieved_s: Some(ago), is_calm: false, behind_s: 90, ..calm(10) };
-    let full = Standing { is_calm: false, is_rising: true, gained: 40, ..calm(40) };
+    let relieved = |ago| LoadReport { relieved_s: Some(ago), is_calm: false, behind_s: 90, ..calm(10) };
+    let full = LoadReport { is_calm: false, is_rising: true, gained: 40, ..calm(40) };
     let with = |ago, full| decide(for_overload, &[calm(10), relieved(ago), full]);
     assert_eq!(moved(with(10, full.clone())), (vec![0, 0, 20], 1));
-    assert_eq!(moved(with(10, Standing { gained: 5, ..full })).0, [0, 0, 5]);
-    assert_eq!(moved(with(10, Standing { evens: false, behind_s: 1, ..full })).0, [0, 0, 20]);
+    assert_eq!(moved(with(10, LoadReport { gained: 5, ..full })).0, [0, 0, 5]);
+    assert_eq!(moved(with(10, LoadReport { evens: false, behind_s: 1, ..full })).0, [0, 0, 20]);
     assert_eq!(with(OVERSHOOT_S, full.clone()), Decision::Stay);
     let others = [
-        Standing { is_rising: false, ..full },
-        Standing { gained: 0, ..full },
-        Standing { behind_s: 10, ..full },
-        Standing { evens: false, ..full },
-        Standing { connections: 10, sessions: 10, ..full },
+        LoadReport { is_rising: false, ..full },
+        LoadReport { gained: 0, ..full },
+        LoadReport { behind_s: 10, ..full },
+        LoadReport { evens: false, ..full },
+        LoadReport { connections: 10, sessions: 10, ..full },
     ];
     for other in others {
         assert_eq!(with(10, other.clone()), Decision::Stay, "{other:?}");

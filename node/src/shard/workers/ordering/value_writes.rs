@@ -17,8 +17,8 @@ use crate::{formats::maps::HashMap, worker::values::Write};
 const RETRY: Duration = Duration::from_millis(250);
 /// Once the writes of a retained event have failed for this long, the shard tries to delete the outdated stored event
 /// instead. A failover takes less time.
-const VALUE_PATIENCE: Duration = Duration::from_secs(10);
-const REMOVAL_PATIENCE: Duration = Duration::from_secs(30);
+const VALUE_TIMEOUT: Duration = Duration::from_secs(10);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The least time between two consecutive deletions of the same retained event. The second is still needed, because
 /// another node may have stored an event meanwhile.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl Log {
             return None;
         }
         let mut write = self.next.take_if(|next| !(next.is_removal() && is_paused(self.next_removal_at)))?;
-        if self.failing_since.is_some_and(|since| since + VALUE_PATIENCE <= now) {
+        if self.failing_since.is_some_and(|since| since + VALUE_TIMEOUT <= now) {
             write.make_removal();
         }
         let message = write.message();
@@ -120,7 +120,7 @@ impl ValueWrites {
         log.next_removal_at = (is_stored && write.is_removal()).then(|| now + REMOVAL_PAUSE);
         log.retry_at = (!is_stored).then(|| now + RETRY);
         log.failing_since = (!is_stored).then(|| log.failing_since.unwrap_or(now));
-        let is_given_up = log.failing_since.is_some_and(|since| since + REMOVAL_PATIENCE <= now);
+        let is_given_up = log.failing_since.is_some_and(|since| since + REMOVAL_TIMEOUT <= now);
         if is_given_up {
             log.failing_since = None;
         }
@@ -201,8 +201,8 @@ mod tests {
         assert!(!writes.complete(&log(), false, start).is_given_up && writes.start(&log(), start).is_none());
         assert_eq!(payloads(writes.start_due(start + RETRY)), ["1"]);
         assert!(!writes.complete(&log(), false, start + RETRY).is_given_up);
-        assert_eq!(payloads(writes.start_due(start + VALUE_PATIENCE)), [""]);
-        assert!(writes.complete(&log(), false, start + REMOVAL_PATIENCE).is_given_up);
-        assert!(writes.start(&log(), start + REMOVAL_PATIENCE).is_none() && writes.is_empty());
+        assert_eq!(payloads(writes.start_due(start + VALUE_TIMEOUT)), [""]);
+        assert!(writes.complete(&log(), false, start + REMOVAL_TIMEOUT).is_given_up);
+        assert!(writes.start(&log(), start + REMOVAL_TIMEOUT).is_none() && writes.is_empty());
     }
 }

@@ -19,7 +19,7 @@ use crate::{
         disconnect::DisconnectReason,
         recovery::{Phase, RecoveryIntent, Session, SessionId},
         socket_ref::SocketRef,
-        workers::{clients::returns::INHERITED_FOR, delivery::Message, host::Host},
+        workers::{clients::reconnects::INHERITED_FOR, delivery::Message, host::Host},
     },
     worker::{
         command::{Admit, Change},
@@ -75,7 +75,7 @@ impl<'a, G: Host> Admission<'a, G> {
             return None;
         }
         let owned = self.gateway.workers_mut().connections.get_mut(socket.key)?;
-        let needs_pid = owned.returns.can_take_pid(socket) && !connect.body().contains(r#""pid""#);
+        let needs_pid = owned.reconnects.can_take_pid(socket) && !connect.body().contains(r#""pid""#);
         needs_pid.then(|| connect.with_pid(&marked_pid::generate()))
     }
 
@@ -84,7 +84,7 @@ impl<'a, G: Host> Admission<'a, G> {
         let intent = admit.session.then(|| RecoveryIntent::of(Recovery::Always, Some(admit.packet.body()))).flatten();
         let has_session = matches!(intent, Some(RecoveryIntent::Recover { .. }));
         let owned = self.gateway.workers_mut().connections.get_mut(socket.key);
-        let inherited = owned.and_then(|owned| owned.returns.admit(socket, has_session, self.now));
+        let inherited = owned.and_then(|owned| owned.reconnects.admit(socket, has_session, self.now));
         if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
             let id = SessionId::new(&pid);
             let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);

@@ -38,7 +38,7 @@ use crate::{
 /// oldest message. Closing the connection would keep clients out of a busy room with a short history.
 const PROMPT: Duration = Duration::from_millis(50);
 /// After this time, a subscription that fails is repeated without reading.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A view for the newcomers of one room.
 pub(crate) struct CatchUp<'a, G> {
@@ -64,7 +64,7 @@ impl<'a, G: Host> CatchUp<'a, G> {
     /// Repeats a subscription that has failed. Returns false if no newcomer waits for it any longer.
     pub(crate) fn retry(&mut self) -> bool {
         let Some(group) = self.gateway.workers().newcomers.of(self.room) else { return false };
-        let may_wait = self.now < group.began + PATIENCE && !self.is_alone();
+        let may_wait = self.now < group.began + TIMEOUT && !self.is_alone();
         if may_wait {
             self.subscribe();
         } else if let Some(group) = self.take_group().filter(|_| !self.is_alone()) {

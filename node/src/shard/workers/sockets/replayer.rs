@@ -37,7 +37,7 @@ use crate::{
         recovery::{room_hash, shown},
         socket_ref::SocketRef,
         workers::{
-            clients::returns::Need,
+            clients::reconnects::Need,
             delivery::{Message, selection::audience, unordered_source},
             host::Host,
             ordering::{
@@ -187,7 +187,7 @@ impl<'a, G: Host> Replayer<'a, G> {
             return;
         }
         let began = self.gateway.workers().waits.handler_began(self.room, socket.key).unwrap_or(self.now);
-        let need = self.gateway.workers().connections.get(socket.key).map(|it| it.returns.need(socket, began));
+        let need = self.gateway.workers().connections.get(socket.key).map(|it| it.reconnects.need(socket, began));
         let waits = &mut self.gateway.workers_mut().waits;
         let Some(wait) = waits.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
         if !wait.withheld().is_empty() {

@@ -34,7 +34,7 @@ use crate::{
     worker::{
         command::Broadcast,
         retained,
-        values::{self, Stamp, seen::Standing},
+        values::{self, Stamp, seen::Freshness},
     },
 };
 
@@ -126,11 +126,11 @@ fn examine(gateway: &impl Host, read: &ValueRead, frames: &[Arc<Frame>]) -> Read
         !values::is_removal(frame) && age <= config.ttl && floor.is_some_and(|floor| floor <= frame.time_ms)
     };
     let now_us = workers.values().now_us();
-    let standing = workers.values().seen().compare(&read.log, frames, now_us);
-    match (values::newest(frames).filter(is_valid), standing) {
-        (None, Standing::Behind(last)) if now_us < last.time_us + clock::micros(FIRST_WRITE_MAX) => Read::Again,
+    let freshness = workers.values().seen().compare(&read.log, frames, now_us);
+    match (values::newest(frames).filter(is_valid), freshness) {
+        (None, Freshness::Behind(last)) if now_us < last.time_us + clock::micros(FIRST_WRITE_MAX) => Read::Again,
         (None, _) => Read::Final(None),
-        (Some(value), Standing::Current) if !gateway.workers().order.sequencer().is_undelivered(value) => {
+        (Some(value), Freshness::Current) if !gateway.workers().order.sequencer().is_undelivered(value) => {
             let time_us = Stamp::of(value).time_us;
             Read::Final(Some(Value::new(read.name, time_us, value.payload.clone(), value.except.clone())))
         }

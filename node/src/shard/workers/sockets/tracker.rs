@@ -219,7 +219,7 @@ impl<'a, G: Host> Tracker<'a, G> {
         let known = self.gateway.workers().sessions.received.all();
         let may_lack_senders = self.gateway.env().context.absences.has_changed_within(UNKNOWN_SENDER_TIME, self.now);
         let owned = self.gateway.workers().connections.get(socket.key);
-        let is_returning = owned.is_some_and(|owned| owned.returns.needs_inherited(socket, self.now));
+        let is_returning = owned.is_some_and(|owned| owned.reconnects.needs_inherited(socket, self.now));
         if let Some(mut session) = self.tracked(socket) {
             session.prune_token(
                 &joined,

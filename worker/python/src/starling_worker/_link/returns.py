@@ -19,7 +19,7 @@ from .links import Links
 _FIRST_WAIT_TICKS = 4
 _MAX_WAIT_TICKS = 1024
 # A tunnelled link that has not fallen back to TCP for this long (1 min) counts as stable, which resets that delay.
-_LASTING_TICKS = 240
+_STABLE_TICKS = 240
 # Each dial that fails adds a second to the time before the next, up to 10 s.
 _RETRY_TICKS = 4
 _MAX_RETRY_TICKS = 40
@@ -72,7 +72,7 @@ class Returns:
                 carried.fail(StarlingError("closed", "the connection is not needed"))
 
     def _begin(self, link: Link) -> _Attempt:
-        self._recent = {node: last for node, last in self._recent.items() if self._ticks - last[0] < _LASTING_TICKS}
+        self._recent = {node: last for node, last in self._recent.items() if self._ticks - last[0] < _STABLE_TICKS}
         _, last_wait = self._recent.get(link.node, (0, 0))
         wait = min(2 * last_wait, _MAX_WAIT_TICKS) or _FIRST_WAIT_TICKS
         return _Attempt(wait, self._ticks + wait)

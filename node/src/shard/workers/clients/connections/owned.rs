@@ -10,8 +10,8 @@ use crate::{
     shard::{
         socket_ref::SocketRef,
         workers::clients::{
+            reconnects::Reconnects,
             resume::{Saved, transitions::Portable},
-            returns::Returns,
         },
     },
     worker::{ConnId, link::Link, route::RouteKey},
@@ -43,7 +43,7 @@ pub(crate) struct Owned {
     /// worker holds them until the connection leaves.
     pub(crate) claimed: ThinVec<RouteKey>,
     pub(crate) ending: Option<Ending>,
-    pub(crate) returns: Returns,
+    pub(crate) reconnects: Reconnects,
 }
 
 impl Owned {

@@ -21,7 +21,7 @@ use crate::{config::Replay, formats::conn_key::ConnKey, metrics::ReplayResult, s
 /// The delay before a retained event is read again, after a read that failed or may have been outdated.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long after a join a failed read of a retained event is retried. It is longer than a failover takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time for which a retained event is held until those of the connection's other rooms have been read, so
 /// that all can be sent oldest first.
 const ORDER_MAX: Duration = Duration::from_secs(1);
@@ -38,9 +38,9 @@ impl Wait {
     /// `is_complete` is set if the connection lacks no retained event in any of its rooms.
     fn values_result(&self, is_complete: bool, now: Instant) -> Option<ReplayResult> {
         match (self.lacking?, self.due) {
-            (0, _) => (is_complete || self.began + PATIENCE <= now).then_some(ReplayResult::Sent),
+            (0, _) => (is_complete || self.began + TIMEOUT <= now).then_some(ReplayResult::Sent),
             (_, None) => (self.began + Replay::WAIT_MAX <= now).then_some(ReplayResult::SlowHandler),
-            (_, Some(_)) => (self.began + PATIENCE <= now).then_some(ReplayResult::Unavailable),
+            (_, Some(_)) => (self.began + TIMEOUT <= now).then_some(ReplayResult::Unavailable),
         }
     }
 }
@@ -332,7 +332,7 @@ mod tests {
         find(&mut waits, &room, 0, 1, start + 2 * PAGE_DELAY);
         assert_eq!(taken(&mut waits, start + 2 * PAGE_DELAY), [(1, false)]);
         assert_eq!(waits.take_values(start + Replay::WAIT_MAX).1, [ReplayResult::SlowHandler]);
-        assert_eq!(waits.take_values(start + PATIENCE).1, [ReplayResult::Unavailable]);
+        assert_eq!(waits.take_values(start + TIMEOUT).1, [ReplayResult::Unavailable]);
         assert!(waits.is_empty() && waits.by_connection.is_empty() && !waits.has_values());
     }
 }

@@ -50,9 +50,9 @@ enum State {
 
 /// The state of each of a connection's sockets whose CONNECT had `auth.pid`, by socket id.
 #[derive(Default)]
-pub(crate) struct Returns(ThinVec<(ByteString, State)>);
+pub(crate) struct Reconnects(ThinVec<(ByteString, State)>);
 
-impl Returns {
+impl Reconnects {
     /// Records what the `pid` and `auth` of a CONNECT show about the client's previous session. The CONNECT's socket is
     /// the last in `reserved`, the connection's sockets that await admission.
     pub(crate) fn note_connect(&mut self, reserved: &[SocketRef], pid: &Presented, auth: Option<&str>, now: Instant) {
@@ -139,11 +139,11 @@ mod tests {
             (json!({"pid": marked_pid::generate(), "offset": token}), true, Need::Nothing),
         ];
         for (auth, has_session, expected) in rows {
-            let (mut returns, socket, now) = (Returns::default(), Requester::Program.socket_ref(), clock::now());
+            let (mut reconnects, socket, now) = (Reconnects::default(), Requester::Program.socket_ref(), clock::now());
             let auth = auth.to_string();
-            returns.note_connect(std::slice::from_ref(&socket), &Presented::of(Some(&auth)), Some(&auth), now);
-            assert_eq!(returns.admit(&socket, has_session, now).is_some(), expected == Need::Rest, "{auth}");
-            let needs = [4_999, 5_000].map(|ms| returns.need(&socket, now + Duration::from_millis(ms)));
+            reconnects.note_connect(std::slice::from_ref(&socket), &Presented::of(Some(&auth)), Some(&auth), now);
+            assert_eq!(reconnects.admit(&socket, has_session, now).is_some(), expected == Need::Rest, "{auth}");
+            let needs = [4_999, 5_000].map(|ms| reconnects.need(&socket, now + Duration::from_millis(ms)));
             assert_eq!(needs, [expected, Need::All], "{auth}");
         }
     }

@@ -32,7 +32,7 @@ impl Decisions {
 
 /// The users that are expected at a new execution.
 #[derive(Clone, Copy)]
-pub(super) struct Returns {
+pub(super) struct Readmission {
     users: u64,
     /// What the new execution has decided about other clients.
     before: Decisions,
@@ -40,14 +40,14 @@ pub(super) struct Returns {
     has_strangers: bool,
 }
 
-impl Returns {
+impl Readmission {
     /// `None` if `old` has too few users.
-    pub(super) fn expect(old: &Workers<'_>, before: Decisions) -> Option<Returns> {
+    pub(super) fn expect(old: &Workers<'_>, before: Decisions) -> Option<Readmission> {
         let links = old.links();
         // A client that was refused can keep its connection.
         let users = links.iter().map(|link| link.connections() as u64).sum::<u64>().min(Decisions::of(old).admitted);
         let has_strangers = links.iter().any(|link| link.admissions().is_refusing(Instant::now().into_std()));
-        (users >= USERS_MIN).then_some(Returns { users, before, has_strangers })
+        (users >= USERS_MIN).then_some(Readmission { users, before, has_strangers })
     }
 
     /// Watches `new` while the users leave the old execution within `window`.
@@ -99,8 +99,8 @@ mod tests {
             (30, true, 0, 500, None, false),
             (30, true, 4, 500, Some(true), true),
         ] {
-            let returns = Returns { users, before: Decisions::default(), has_strangers };
-            let verdicts = [false, true].map(|is_final| returns.admits(Decisions { admitted, refused }, is_final));
+            let readmission = Readmission { users, before: Decisions::default(), has_strangers };
+            let verdicts = [false, true].map(|is_final| readmission.admits(Decisions { admitted, refused }, is_final));
             assert_eq!(verdicts, [early, Some(last)], "{admitted} and {refused} of {users}");
         }
     }
