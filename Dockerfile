@@ -4,7 +4,7 @@
 # use instead.
 #
 #   cargo xtask image                  builds the server and lays out target/image
-#   docker build -t starling:0.7.0 .   (or podman, or buildah)
+#   docker build -t starling:0.8.0 .   (or podman, or buildah)
 #
 # `cargo xtask image` also reads this file, and writes the same image as a tar without an image builder.
 # Before you publish the image, read "Publish the image" in docs/reference/releases.md.

@@ -9,7 +9,7 @@ x-restricted: &restricted
 x-node: &node
   <<: *restricted
   # From `cargo xtask image`. The name must never be looked up in a public registry.
-  image: starling:0.7.0
+  image: starling:0.8.0
   pull_policy: never
   command: [serve, --config, /etc/starling.toml]
   restart: unless-stopped

@@ -57,7 +57,7 @@ spec:
               starling-cluster: starling
       containers:
         - name: starling
-          image: starling:0.7.0
+          image: starling:0.8.0
           args:
             - serve
             - --config
