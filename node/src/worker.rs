@@ -12,7 +12,7 @@
 //! | `link` | One link's credit, load and lifetime |
 //! | `choice` | The worker for a new connection |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
-//! | `causes` | Causal order: delays an operation until those that may have caused it have arrived |
+//! | `causes` | Causal order: delays a worker's operation until those that may have caused it have reached this node |
 //! | `losses`, `notices` | The rooms of operations that cannot be sent again |
 //! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
 //! | `clocks` | How far the peers' clocks are from this node's |
@@ -25,9 +25,9 @@
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
 //! | `replay` | The names of the events that are stored for a replay |
-//! | `retained`, `values` | The event names of `replay.retain`, and how a room's latest event of each name is stored |
+//! | `retained`, `values` | Which event names `replay.retain` covers, and how a room's latest event of each is stored |
 //! | `rooms` | The names under which the node knows the workers' rooms |
-//! | `room_types` | The difference between the rooms 7 and "7" |
+//! | `room_types` | Keeps the room named by the number 7 apart from the room named by the string "7" |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
 //! | `census` | Which workers have those keys, on all nodes |
@@ -84,8 +84,8 @@ pub(crate) mod verdict;
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
-/// The revision of the worker protocol that this node announces to workers and to the nodes that carry their links. If
-/// it is lower than they expect, they refuse the link or use fewer features.
+/// The revision of the worker protocol that this node implements. It is announced to workers, and to the nodes that
+/// forward their links. If they expect a higher one, they refuse the link or use fewer features.
 pub(crate) const REVISION: u16 = 7;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.

@@ -62,15 +62,15 @@ pub(crate) enum WorkerMessage {
     CountMemberships(mpsc::UnboundedSender<Memberships>),
     /// Events that another node has sent to these sockets may be lost.
     Undelivered(Arc<Addressees>),
-    /// This node has finished checking with its peers whether it lacks a bulk join, leave or disconnect. Stored
-    /// messages that waited for the check can now be handled.
+    /// This node has finished querying its peers for bulk joins, leaves and disconnects that it may have missed. The
+    /// shard can now deliver the stored messages that it held back during that query.
     Checked,
-    /// Requests a check that this hidden room, which stores a retained event, has the newest one. The write of that
-    /// event may have been lost.
+    /// Requests a check that a room's latest event (`replay.retain`) has been stored, because its write may have been
+    /// lost. The key is that of the hidden room which stores the event.
     CheckValue(RoomKey),
-    /// These bulk joins, leaves and disconnects have timed out, so the shard must close the sockets that they would
-    /// change. The link is that of the worker or emitter that issued them. The list is `None` if they are unknown or
-    /// too many, and the shard then closes all connections.
+    /// Bulk joins, leaves or disconnects have not been applied in time, so the shard must close the connections that
+    /// they would change. Holds the link of the worker or emitter that issued them, and the operations. If those are
+    /// unknown or too many, the list is `None` and the shard closes all connections.
     Overdue(Option<LinkId>, Option<Arc<[Arc<Bulk>]>>),
 }
 

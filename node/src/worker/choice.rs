@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_admits_no_client_gets_only_its_share() {
+    fn a_worker_gets_only_an_equal_share_of_new_clients_until_it_has_admitted_one() {
         let links = [(0, 900), (1, 900), (2, 0)].map(|(id, load)| numbered(id, "a", false, load));
         links[..2].iter().for_each(|link| link.admissions().note_admitted(&Totals::default()));
         let take = |_: &u32| {

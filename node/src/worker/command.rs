@@ -40,9 +40,10 @@ pub(crate) enum Command {
     },
     Bulk(Bulk),
     Publish(Publish),
-    /// A `RETAIN` that stores a broadcast as the retained event of its rooms. It delivers nothing.
+    /// A `RETAIN` frame that stores a broadcast as its rooms' latest event of that name, for sockets that join later
+    /// (`replay.retain`). Current members receive nothing from this frame.
     StoreValue(Broadcast),
-    /// A `RETAIN` that removes the retained event of that name from a broadcast's rooms.
+    /// A `RETAIN` frame that deletes the stored latest event of a broadcast's name in each of its rooms.
     RemoveValue(Broadcast),
     Read {
         request: u32,
@@ -92,8 +93,8 @@ pub(crate) enum Command {
     Envelope(Envelope),
     /// From the carrier of a link: whether the worker misses its pings.
     Stalled(bool),
-    /// From the node that forwards the link: the operations of other workers and emitters that must be delivered before
-    /// the next frames.
+    /// Causal dependencies: the operations of other workers and emitters that must be delivered before this link's next
+    /// frames. The worker's own node adds this frame when it forwards the link to another node.
     After(Stamp),
     /// The bulk joins, leaves and disconnects of other workers and emitters that must be applied before the next
     /// frames.
@@ -207,19 +208,21 @@ pub(crate) struct Hello {
     pub(crate) standby: bool,
     /// The worker receives a `PONG` for each pong of a client.
     pub(crate) pongs: bool,
-    /// Whether the application uses python-engineio, whose server accepts more from clients than the protocol allows.
+    /// Whether the application uses python-engineio, which tolerates some protocol violations by clients, such as
+    /// overlapping POST requests. Under `starling start` the node then tolerates them too.
     pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
-    /// Whether the worker accepts `REMOVALS` frames, which list the bulk operations of other workers and emitters.
+    /// Whether the worker accepts `REMOVALS` frames, which identify the latest bulk join, leave or disconnect of other
+    /// workers and emitters.
     pub(crate) removals: bool,
     /// Whether the worker acknowledges each `JOINED` and `LEFT` frame with a `SEEN` frame.
     pub(crate) seen: bool,
-    /// Whether the room names in frames about the worker's sockets state their JavaScript type, so that the rooms 7 and
-    /// "7" differ.
+    /// Whether the worker distinguishes the room named by the number 7 from the room named by the string "7". If so,
+    /// frames about its sockets include the type of each room name.
     pub(crate) types: bool,
-    /// Whether the worker replies to `PROBE` frames. The node refuses a worker that does not, because its package is
-    /// older than 0.7.0.
+    /// Whether the worker replies to `PROBE` frames, which measure its queueing delay. A worker that does not is older
+    /// than release 0.7.0, and the node refuses it.
     pub(crate) probes: bool,
     /// The last publish before this link.
     pub(crate) number: u64,
@@ -310,8 +313,8 @@ impl Hello {
 /// A command for one connection.
 #[derive(Debug)]
 pub(crate) enum Action {
-    // If `rooms` is not empty, the packet is a broadcast to those rooms that the worker has held back until it admitted
-    // the socket.
+    // `rooms` is empty for a direct write. Otherwise the packet is this socket's copy of a broadcast to those rooms,
+    // which the worker delayed until it had accepted the socket's CONNECT.
     Write { volatile: bool, packet: Packet, rooms: Vec<ByteString> },
     Admit(Admit),
     Membership { namespace: ByteString, change: Change },
@@ -359,8 +362,9 @@ impl Action {
 #[derive(Debug)]
 pub(crate) struct Admit {
     pub(crate) namespace: ByteString,
-    /// Whether the worker has restored the session from its own memory. Only a worker of release 0.7.0 does that, while
-    /// the cluster also has one of 0.1.0.
+    /// Whether the worker has recovered the socket's session from its own memory instead of the cluster's store. This
+    /// is no longer supported, so the node closes the connection. Only a 0.7.0 worker does it, and only while a 0.1.0
+    /// worker is also running.
     pub(crate) is_from_memory: bool,
     /// The cluster holds the socket's session.
     pub(crate) session: bool,
@@ -422,8 +426,8 @@ impl Bulk {
         if let BulkAction::Membership(change) = &self.action { change.rooms() } else { &[] }
     }
 
-    /// Whether this is a join or leave with an empty list of rooms. A worker sends one to notify all nodes that it has
-    /// changed one of its own sockets.
+    /// Whether this bulk operation is only a notification, encoded as a join or leave of no rooms. A worker sends one
+    /// to notify all nodes that it has changed one of its own sockets.
     pub(crate) fn is_notice(&self) -> bool {
         matches!(&self.action, BulkAction::Membership(change) if change.rooms().is_empty())
     }

@@ -87,8 +87,8 @@ impl Continuity {
         self.position_of(sender).is_some_and(|reached| reached > position)
     }
 
-    /// The position up to which this node has the operations of a worker or emitter feed that is not linked now. They
-    /// may have come directly or from a peer.
+    /// The sequence number up to which this node has received the operations of a disconnected worker or emitter feed,
+    /// directly or through a peer. `None` if that sender is connected or unknown.
     pub(crate) fn position_of(&self, sender: &str) -> Option<u64> {
         self.absent.get(sender).map(|absent| absent.reached.position())
     }

@@ -213,8 +213,9 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
     })
 }
 
-/// Decodes a list of causal dependencies. A list that begins with a pair of zeros comes from a worker, and names bulk
-/// operations. A node of release 0.7.0 skips that pair, and treats the rest as ordinary dependencies.
+/// Decodes a frame that lists the operations which must be applied before the link's next frames. A worker starts the
+/// list with `(0, 0)` to show that it names bulk joins, leaves and disconnects. A 0.7.0 node skips that entry, and
+/// treats the rest as ordinary dependencies.
 fn stamp(fields: &mut Fields) -> Result<Command, FieldError> {
     let causes = fields.list(|it| Ok((it.source()?, it.u64()?)))?;
     Ok(if let [(0, 0), removals @ ..] = &causes[..] {
@@ -299,7 +300,7 @@ fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
     if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
 }
 
-/// Skips the field `seq`, which only nodes of 0.7.0 use, and reads the event.
+/// Reads a broadcast's Socket.IO event, after skipping the obsolete field `seq`, which only 0.7.0 nodes use.
 fn event_after_seq(fields: &mut Fields) -> Result<Packet, FieldError> {
     fields.u64()?;
     event(fields)

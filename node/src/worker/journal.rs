@@ -38,7 +38,7 @@ use crate::{
     formats::positions::Positions, logging::log_limit::warn_limited, policy::recovery::WorkerRetention, runtime::clock,
 };
 
-/// How far `next_time` may run ahead of the wall clock to keep the entries' timestamps increasing.
+/// How far the timestamps of journal entries may run ahead of the wall clock in order to keep increasing.
 const LEAD_MAX_US: u64 = 1_000_000;
 /// A larger excerpt would not fit into a reply to a peer.
 const EXCERPT_BYTES_MAX: usize = 6 << 20;
@@ -76,7 +76,7 @@ pub(crate) struct Journal {
     /// How far the memory budget has lowered the limit below `BYTES_MAX`.
     withheld_bytes: AtomicUsize,
     evicted_bytes: AtomicU64,
-    /// The last timestamp that `next_time` has returned.
+    /// The last timestamp issued for a journal entry, kept so that `next_time` can return a later one.
     last_us: AtomicU64,
 }
 
@@ -135,9 +135,9 @@ impl Journal {
         self.heads.advance(source, position);
     }
 
-    /// The timestamp for a worker's next journal entry. Each call returns a later one, even within a microsecond,
-    /// because a recovery merges the workers' entries by time. It goes back only if the clock was set back by more than
-    /// `LEAD_MAX_US`.
+    /// Returns the timestamp for a new journal entry. Timestamps increase strictly, even within a microsecond, because
+    /// session recovery merges the entries of different workers by time. They decrease only if the wall clock is set
+    /// back by more than `LEAD_MAX_US`.
     pub(crate) fn next_time(&self, now_us: u64) -> u64 {
         let next = |last: u64| if (now_us..now_us + LEAD_MAX_US).contains(&last) { last + 1 } else { now_us };
         self.last_us.try_update(Relaxed, Relaxed, |last| Some(next(last))).map_or(now_us, next)

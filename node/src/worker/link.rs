@@ -294,8 +294,8 @@ impl Link {
         &self.wait
     }
 
-    /// Whether this node sends `PROBE` frames to measure the worker's queueing delay. If the worker's own node forwards
-    /// the link, that node measures the delay instead.
+    /// Whether this node measures the worker's queueing delay with `PROBE` frames. It does not if the worker connects
+    /// through another node, because that node measures the delay.
     pub(crate) fn is_probed(&self) -> bool {
         self.hello.carrier.is_none()
     }
@@ -337,8 +337,8 @@ impl Link {
         self.takes_clients() && !self.hello.standby
     }
 
-    /// Whether the worker must give up its clients because it no longer serves any. A worker whose application has only
-    /// closed its server keeps its clients, as a plain Socket.IO server does.
+    /// Whether the worker has stopped serving clients, so that its remaining ones must be moved or closed. An
+    /// application that has only closed its server keeps its clients, as a plain Socket.IO server does.
     pub(crate) fn must_have_no_clients(&self) -> bool {
         !self.is_serving() && self.read_profile(Profile::has_closed_server) != Some(true)
     }
@@ -358,25 +358,25 @@ impl Link {
         !self.is_stopping() && !self.has_ended()
     }
 
-    /// Whether the worker may receive HTTP requests that are not for Socket.IO. This can be true while it is stopping.
+    /// Whether the worker may receive plain HTTP requests, such as those for web pages. A stopping worker still may.
     pub(crate) fn serves_pages(&self) -> bool {
         !self.has_ended() && self.is_serving() && !self.is_starting() && !self.is_replaced()
     }
 
-    /// Whether the worker accepts handshakes now. This includes a worker that keeps serving its clients after a
-    /// reload or SIGTERM (`lingers`), which still gets new clients with a key of `workers.route_by` that it serves.
+    /// Whether the worker can accept a client's handshake now. That includes an old worker that keeps serving its
+    /// clients after a reload or SIGTERM, because it still gets new clients for its routing keys (`workers.route_by`).
     pub(crate) fn takes_clients(&self) -> bool {
         self.is_open() && self.is_serving() && !self.is_starting()
     }
 
-    /// Whether the worker is finishing its clients after a reload or SIGTERM. It keeps its connections and its open
-    /// routing keys (`workers.route_by`), and gets no new key.
+    /// Whether the worker keeps serving its existing clients after a reload or SIGTERM. It also keeps the routing keys
+    /// (`workers.route_by`) that it is serving, but is assigned no new ones.
     pub(crate) fn lingers(&self) -> bool {
         self.duty.is_lingering()
     }
 
-    /// Whether the worker is finishing its clients while a newer process takes over. The newer one gets the plain HTTP
-    /// requests and the clients without a routing key.
+    /// Whether this is an old worker that keeps serving its existing clients while a newer process takes over. The
+    /// newer process gets the plain HTTP requests, and the new clients that have no routing key.
     pub(crate) fn is_replaced(&self) -> bool {
         self.lingers() && !self.duty.is_last_resort()
     }

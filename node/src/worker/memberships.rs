@@ -1,6 +1,7 @@
-//! A count of the memberships in the application's rooms, by which a deploy finds the rooms that clients have lost.
+//! Counts the sockets in each of the application's rooms. A deploy compares the counts from before and after, to detect
+//! rooms that clients have not rejoined.
 //!
-//! Invariant: it omits the rooms that the node adds, so turning `recover` on or off changes no number.
+//! Invariant: the node's internal rooms are not counted, so turning `recover` on or off changes no count.
 
 use std::collections::HashMap;
 
@@ -39,7 +40,7 @@ impl Occupancy {
 pub(crate) struct Memberships {
     sockets: u64,
     total: u64,
-    /// The sum of the squares of each socket's number of rooms.
+    /// The sum over all sockets of the squared number of rooms that the socket is in. Used to compute the variance.
     squares: u64,
     /// The member count of each room and namespace. A socket is not counted in a room whose name contains its own id.
     rooms: HashMap<RoomKey, Occupancy>,

@@ -66,8 +66,8 @@ pub(crate) struct Pacing {
     /// Queues the handshakes that wait for `workers.connect_rate`. Tokio's mutex is fair, so they proceed in order of
     /// arrival.
     queue: sync::Mutex<()>,
-    /// The token bucket for `workers.connect_rate`. Only the head of `queue` and the handshakes that skip `queue` wait
-    /// for this lock.
+    /// The token bucket that limits handshakes to `workers.connect_rate`. Only the first handshake in `queue`, and
+    /// those that bypass `queue`, compete for this lock.
     bucket: sync::Mutex<Bucket>,
 }
 
@@ -91,8 +91,8 @@ impl Pacing {
         self.next_turn(per_second).await
     }
 
-    /// Like [`Pacing::turn`], but skips the queue. The handshake competes only with the queue's head and with others
-    /// that skip it.
+    /// Waits until the rate limit allows another handshake, like [`Pacing::turn`], but bypasses the queue of waiting
+    /// handshakes. It competes only with the first of those, and with other callers of this method.
     pub(crate) async fn next_turn(&self, per_second: u64) -> Option<Turn<'_>> {
         let rate = Rate::per_second(per_second, 1 + per_second.div_ceil(BURST_SHARE))?;
         let bucket = self.bucket.lock().await;

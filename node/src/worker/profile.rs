@@ -30,12 +30,13 @@ pub(crate) struct Profile {
     http_port: Option<u16>,
     /// It has a handler for `online` or `offline`.
     presence: bool,
-    /// Whether the worker runs under `starling start`, and passes handshakes through the application's HTTP server.
+    /// Whether the worker runs each client's handshake request through the application's own HTTP server, as it does
+    /// under `starling start`.
     replays: bool,
     /// It has a listener for `connection_error`.
     connection_errors: bool,
-    /// Whether the worker is finishing its clients: it keeps its connections and its routing keys (`workers.route_by`),
-    /// and takes no new ones.
+    /// Whether the worker is being stopped or replaced, but keeps serving its existing clients. It keeps their routing
+    /// keys (`workers.route_by`), and takes no new keys.
     lingers: bool,
     peer_token: Option<PeerToken>,
     /// Whether the worker still serves after a stop signal: the application handles the signal itself, and has not

@@ -7,8 +7,9 @@ use std::{cmp::Reverse, sync::Arc};
 
 use super::{command::Hello, link::Link, route::RouteKey};
 
-/// Chooses the worker for a routing key. An unresponsive worker keeps its keys, because it has their state, and the
-/// nodes may not agree that it is unresponsive. A worker that is only finishing its clients is never chosen here.
+/// Chooses the worker for a routing key by rendezvous hashing. An unresponsive worker is still chosen, because it holds
+/// the application's state for its keys, and other nodes may not see it as unresponsive. An old worker that is waiting
+/// for its clients to leave is never chosen.
 pub(crate) fn worker<'a>(key: RouteKey, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
     links.filter(|link| link.takes_clients() && !link.lingers()).max_by_key(|link| rank(key, link))
 }

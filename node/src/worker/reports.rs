@@ -1,7 +1,8 @@
 //! The workers' reports on connected sessions, which stand in for `PARK` if a worker and a node are lost together.
 //!
-//! A worker reports a session to its node and to one other. With the next join, leave or `EMIT` it withdraws that report
-//! on all links, and soon makes another. `shard::workers::reporting` compares what the nodes have received.
+//! A worker sends a snapshot of a session, its *report*, to the session's node and to one other. The socket's next
+//! join, leave or direct emit makes the report stale, so the worker withdraws it on all links and soon sends a new one.
+//! `shard::workers::recovery::reporting` compares the reports that the nodes have received.
 //!
 //! Invariants:
 //! - A node that has an operation of a worker also has that worker's earlier withdrawals.

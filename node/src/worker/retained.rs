@@ -1,10 +1,11 @@
-//! Tracks for which event names of `replay.retain` each room's newest event (its *value*) is stored, and since when.
+//! Tracks which event names in `replay.retain` all nodes store, and since when. A *value* is the stored latest event of
+//! one name in one room.
 //!
-//! A name is *active* while every node of the cluster retains it. At other times its events are not stored, so the values
-//! from before would be stale. Each name therefore has a *floor*: the time from which it has been active without a break.
-//! A node learns the floors from its peers, and keeps them beside a store on disk.
+//! Events of a name are stored only while every node retains that name, so a value from before an interruption may be
+//! stale. Each name therefore has a cutoff time, its *floor*: the time since which all nodes have retained it. A node
+//! learns the floors from its peers, and saves them in a file if its store is on disk.
 //!
-//! Invariant: a value from before its name's floor is never sent.
+//! Invariant: a value stored before its name's cutoff time is never sent to a client.
 
 use std::{
     collections::BTreeMap,
@@ -20,8 +21,8 @@ use crate::{config::Replay, files::durable, formats::head::Head};
 const FILE: &str = "retained.json";
 /// The cutoff time for an event name that some node does not retain. No stored event of such a name is sent.
 const INACTIVE: u64 = u64::MAX;
-/// The least time between two raises of an event name's cutoff time. A more recent cutoff already excludes the outdated
-/// event that could not be deleted.
+/// The minimum interval between two invalidations of all stored events of one name. An invalidation follows a failure
+/// to delete an outdated event, and one within this interval has already covered that event.
 const RAISE_MS: u64 = 10_000;
 
 /// The cutoff time (*floor*) of each retained event name, in Unix milliseconds. Events stored before it are not sent.
@@ -115,8 +116,8 @@ impl RetainedNames {
     }
 }
 
-/// The cutoff time for an event name that all nodes retain now: 0 for a new name, now for one that was inactive, and
-/// otherwise unchanged.
+/// The time from which stored events of a name are valid, given that all nodes now retain the name. It is 0 for a new
+/// name, `now_ms` if some node did not retain the name until now, and otherwise stays at `before`.
 fn activated(before: Option<u64>, now_ms: u64) -> u64 {
     before.map_or(0, |floor| if floor == INACTIVE { now_ms } else { floor })
 }
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn values_from_before_a_peer_lacked_the_name_are_invalid_also_on_nodes_that_join_later() {
+    fn events_stored_before_a_peer_stopped_retaining_their_name_are_invalid_even_on_new_nodes() {
         let ([first, later], config) = (<[RetainedNames; 2]>::default(), config(&["score"]));
         [&first, &later].into_iter().for_each(|names| names.open(&config, None, 5));
         first.note_peers(&config, &[later.advertised(&config)].iter(), 6);
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_cannot_be_removed_raises_the_floor_of_an_active_name() {
+    fn a_failed_deletion_invalidates_all_earlier_retained_events_of_that_name() {
         let names = RetainedNames::default();
         names.open(&config(&["score"]), None, 1);
         [50_000, 50_001]
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn values_survive_a_restart_unless_a_start_in_between_did_not_retain_their_name() {
+    fn retained_events_survive_a_restart_unless_a_run_in_between_did_not_retain_their_name() {
         let dir = tempfile::tempdir().unwrap();
         let start = |retained: &[&str], now_ms| {
             let names = RetainedNames::default();

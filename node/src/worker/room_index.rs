@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 
 /// Room names share this many buckets.
 const BUCKETS: u32 = 1 << 18;
-/// The bucket for broadcasts to a whole namespace. It has every shard that has ever listed a room or had a wildcard,
-/// because the others have never had a socket.
+/// The extra bucket that selects the shards for a broadcast to a whole namespace. It contains every shard that has ever
+/// registered interest in any room, because the other shards have never had a socket.
 pub(crate) const ANY_ROOM: u32 = BUCKETS;
 
 /// FNV-1a over UTF-16 code units, which JavaScript can compute without encoding the name.

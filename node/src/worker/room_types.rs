@@ -1,30 +1,31 @@
-//! Distinguishes the rooms 7 and "7" of a Node.js worker. On the nodes they share a name, a history and a member list.
+//! Distinguishes the room named by the number 7 from the room named by the string "7", as Node.js does. On the nodes,
+//! both share one name, one history and one member list.
 //!
-//! A membership and an operation each have a type, number or text, or none. One without a type, as from the HTTP API,
-//! matches both. A member with a type is also in a hidden room, its *mark*, so that sessions and recoveries need no
-//! other state for it.
+//! A join or a broadcast therefore states its room's type: number, string or none. No type, as from the HTTP API,
+//! matches both. A socket's type is recorded by also joining it to a hidden room, called a *mark*, so session recovery
+//! restores the type along with the socket's other rooms.
 //!
-//! Invariant: a socket has at most one mark for a name, and only while it is in the room of that name.
+//! Invariant: for each room name, a socket is in at most one such hidden room, and only while it is in the room itself.
 
 use std::{borrow::Cow, collections::BTreeMap, iter::repeat};
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-/// The prefixes of the hidden rooms (*marks*) that record whether a socket joined a room as a number, a string or both.
-/// They look like the mesh's tags, so a node of 0.7.0 ignores one among the excepted rooms of a stored message. They
-/// must not change, because they are stored.
+/// The prefixes of the hidden rooms that record whether a socket joined a room by number (7), by string ("7") or both.
+/// They have the form of the mesh's metadata tags, so a 0.7.0 node ignores them in a stored message's `except` list.
+/// They must not change, because they are stored.
 const ONLY_NUMBER: &str = "\0N.";
 const ONLY_TEXT: &str = "\0T.";
 const BOTH: &str = "\0B.";
 /// The prefixes that state whether a room name is a number or a string, in worker frames about a single socket.
 const AS_NUMBER: &str = "\0type n ";
 const AS_TEXT: &str = "\0type t ";
-/// The prefix of an extra entry at the end of an operation's `except` list. That entry is no room: it holds the
-/// [`Types`] of the operation's room names.
+/// The prefix of a metadata entry at the end of an operation's `except` list. The entry is not a room: it encodes
+/// whether each of the operation's room names is a number or a string ([`Types`]).
 const TRAILER: &str = "\0types ";
-/// Frame flags for an operation whose only typed name is its first room, as a number or a string. They replace the
-/// `TRAILER` entry, because a node of 0.7.0 does not store an event with that entry for a replay.
+/// Frame flags that mark an operation's first room name as a number or a string, if no other name has a type. They
+/// avoid the `TRAILER` entry in `except`, because a 0.7.0 node does not store an event with that entry for replay.
 const NUMBER_FLAG: u8 = 32;
 const TEXT_FLAG: u8 = 64;
 
@@ -42,8 +43,8 @@ impl RoomType {
         [if self == RoomType::Number { ONLY_TEXT } else { ONLY_NUMBER }, room].concat()
     }
 
-    /// Whether `name`, from a stored message's `except` list, excludes the members of this type. The message is then
-    /// for the room of the other type.
+    /// Whether `name`, an entry of a stored message's `except` list, excludes the sockets that joined the room only
+    /// with this type. A message to the room "7", for example, excludes those that joined only the number 7.
     pub(crate) fn is_excepted_by(self, name: &str) -> bool {
         name.starts_with(if self == RoomType::Number { ONLY_NUMBER } else { ONLY_TEXT })
     }
@@ -98,7 +99,8 @@ impl Member {
         typed.into_iter().find(|it| it.mark(name).is_some_and(|mark| is_in(&mark))).unwrap_or(Member::Untyped)
     }
 
-    /// Whether an operation that names the room with the type `kind` applies to this member. `None` matches both types.
+    /// Whether an operation on the room reaches this socket, if it names the room as a number or a string (`kind`).
+    /// `None` matches both.
     pub(crate) fn matches(self, kind: Option<RoomType>) -> bool {
         match self {
             Member::No => false,
@@ -128,7 +130,7 @@ impl Member {
         may_be_number(name).then(|| [prefix, name].concat())
     }
 
-    /// The type of each join that is needed to recreate this membership.
+    /// The joins that recreate this membership, each given by the type of its room name: number, string or `None`.
     pub(crate) fn kinds(self) -> &'static [Option<RoomType>] {
         match self {
             Member::No => &[],
@@ -173,11 +175,11 @@ pub(crate) enum Part {
     Changed,
 }
 
-/// The types of the room names in an operation, one letter each: `n` for a number, `t` for text, `-` for none. Commas
-/// separate the lists, in the order of [`Part`]. Missing letters count as `-`.
+/// Whether each room name in an operation is a number or a string, with one letter per name: `n` for a number, `t` for
+/// a string, `-` or no letter for neither. Commas separate the operation's lists of rooms, in the order of [`Part`].
 ///
-/// A list whose letters are just `s` has socket ids, as in Python's calls that take a `sid`. An id selects that socket,
-/// and not a room of the same name.
+/// The single letter `s` marks a list of socket ids, as in python-socketio's calls that take a `sid`. Such an id
+/// selects only that socket, and not the other members of a room with the same name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Types(Cow<'static, str>);
 

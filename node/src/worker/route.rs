@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::route_by::RouteBy;
 
-/// The node warns that `workers.route_by` may be wrong if its first N handshakes all lack a routing key. One is not
-/// enough, because it may come from a lobby page.
+/// The node warns that `workers.route_by` may be wrong if this many of its first handshakes all lack a routing key. A
+/// single one proves little, because it may come from a page that needs no key, such as a lobby.
 const MISSES_TO_WARN: u8 = 3;
 
 /// The hash of the value that `workers.route_by` names.

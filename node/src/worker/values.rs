@@ -1,10 +1,10 @@
-//! The stored form of the events of `replay.retain`, and what all threads share about them.
+//! The storage format and the node-wide state of retained events (`replay.retain`).
 //!
-//! The newest event of a name in a room is its *value*, and is stored in a hidden room, its *log*. Writes can reach the
-//! log in any order. Each therefore has a *stamp*, which is the cluster's time at which its node received the event,
-//! and a log keeps its last few writes. The value is the one with the highest stamp.
+//! The latest event of one name in one room is called a *value*. It is stored in a hidden room, called its *log*.
+//! Writes can arrive there in any order, so each carries a timestamp (its *stamp*) of when a node received the event.
+//! The log keeps its last few writes, and the one with the highest timestamp wins.
 //!
-//! Invariant: the cluster's time is that of its fastest clock, and never goes back on a node.
+//! Invariant: timestamps follow the fastest clock in the cluster, and never decrease on a node.
 
 pub(crate) mod seen;
 
@@ -28,12 +28,12 @@ use crate::{policy::value_log, runtime::clock};
 pub(crate) const PENDING_BYTES: usize = 16 << 20;
 /// The bytes that each write of a retained event counts against `PENDING_BYTES`, in addition to its payload.
 const WRITE_BYTES: usize = 512;
-/// The prefix of an extra entry in a stored message's `except` list, which holds a retained event's timestamp and
-/// `EventKey`. It looks like the mesh's tags, so it excepts no socket on any release. It must not change, because it is
-/// stored.
+/// The prefix of a metadata entry in a stored message's `except` list, which holds a retained event's timestamp and
+/// `EventKey`. No release takes the entry for a room, because it has the form of the mesh's own metadata tags. It must
+/// not change, because it is stored.
 const TAG: &str = "\0V.";
-/// The longest time that a retained event can take to be stored. If an event with an older timestamp is stored more
-/// than this after a newer one, the clocks were set back, and the event stored last wins.
+/// The longest expected delay before a retained event is stored. Within it, a late write with an older timestamp loses
+/// to the stored event. Beyond it, the clocks are assumed to have been set back, and the late write wins.
 const DELAY_MS_MAX: u64 = 60_000;
 
 /// A hash that identifies a worker's or an emitter's broadcast, and is the same on every node.
@@ -60,8 +60,8 @@ impl EventKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) time_us: u64,
-    /// Identifies the broadcast. `None` for an event of the HTTP API or the Redis bridge, because only the nodes with
-    /// members of the room receive those.
+    /// Identifies the broadcast, so that a node can check whether it has received it live. `None` for an event from the
+    /// HTTP API or the Redis bridge, because those reach only the nodes with members of the room.
     pub(crate) event: Option<EventKey>,
 }
 
@@ -117,8 +117,8 @@ pub(crate) struct Write {
     log: RoomKey,
     stamp: Stamp,
     content: Option<Content>,
-    /// The idempotency key of an event of the HTTP API or the Redis bridge, or empty. The key must be stored even if
-    /// the event is not, because only the stored keys reveal that a retried publish is not the newest event.
+    /// The idempotency key of a publish from the HTTP API or the Redis bridge, or empty. It is stored even if a newer
+    /// event replaces this one, because a retry of the publish would otherwise count as the newest event.
     key: ByteString,
     /// This write's share of the [`PENDING_BYTES`] budget, released when the write is dropped.
     _share: Arc<OwnedSemaphorePermit>,
@@ -162,8 +162,8 @@ impl Write {
         self.content = None;
     }
 
-    /// The message to publish for this write. A deletion excepts the application's room itself, so that a node of 0.7.0
-    /// sends it to no member.
+    /// Builds the message that performs this write in the hidden room that stores the retained event. A deletion has an
+    /// empty payload, and lists the application's room in `except` so that a 0.7.0 node sends it to no member.
     pub(crate) fn message(&self) -> Publish {
         let Content { id, mut except, payload } = self.content.clone().unwrap_or_else(|| Content {
             id: ByteString::new(),
@@ -251,7 +251,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_form_of_a_stored_stamp_and_of_a_removal_must_not_change() {
+    fn the_stored_format_of_timestamps_and_deletions_must_not_change() {
         let (value, removal) = (write(255, Some(EventKey(17)), Some("1")), write(256, None, None));
         assert_eq!(value.message().except, ["\0V.ff.11"]);
         assert_eq!(removal.message().except, ["\0V.100.", "final"]);
@@ -262,7 +262,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_late_write_loses_unless_it_has_no_stamp_or_the_clocks_were_set_back() {
+    fn a_late_write_loses_unless_it_has_no_timestamp_or_the_clocks_were_set_back() {
         let [newer, older] = [(9, "newer"), (8, "older")].map(|(time, text)| write(time, None, Some(text)));
         let unstamped = Arc::new(Frame { time_ms: 0, ..frame_of("/", 1, "unstamped".into()) });
         let wins = |later: Arc<Frame>| newest(&[stored(&newer, 5), later.clone()]) == Some(&later);

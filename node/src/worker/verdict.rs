@@ -33,8 +33,7 @@ pub(crate) struct Findings {
     pub(crate) properties: Option<BTreeMap<String, String>>,
     /// Whether any middleware or other check of the application has seen the request.
     pub(crate) guarded: bool,
-    /// Whether a check has seen the request that a plain Socket.IO server runs only once per session, such as
-    /// `allowRequest`.
+    /// Whether the request has passed a check that Socket.IO runs only once per session, such as `allowRequest`.
     pub(crate) once: bool,
     /// Whether the middleware has loaded the application's session that the request's cookie names. It is not sent to
     /// other nodes, because only this node uses it.
@@ -43,8 +42,8 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    /// Drops the request properties in `names`, so that comparisons ignore them. If the other node does not drop them
-    /// too, they count as differences.
+    /// Removes the hashes of the request properties in `names`, so that they may differ between two nodes' runs of the
+    /// middleware. Both nodes must remove them, or they still count as differences.
     pub(crate) fn ignoring(mut self, names: &[String]) -> Findings {
         if let Some(properties) = &mut self.properties {
             properties.retain(|name, _| !names.contains(name));
@@ -52,8 +51,8 @@ impl Findings {
         self
     }
 
-    /// Whether the middleware of two workers had the same result for a handshake. `session` is not compared, because
-    /// `digest` and `properties` each cover it.
+    /// Whether the middleware of two workers had the same result for a handshake. The `session` flag is not compared,
+    /// because the hashes of the request's properties already include the loaded session.
     pub(crate) fn agree_with(&self, other: &Findings) -> bool {
         let has_same_properties = self.properties.is_some() && self.properties == other.properties;
         (self.guarded, self.once) == (other.guarded, other.once) && (self.digest == other.digest || has_same_properties)

@@ -74,9 +74,8 @@ pub(super) struct ShedRound {
 }
 
 impl Overload {
-    /// Starts shedding `count` connections, or fewer if the others are busy. `usize::MAX` includes the busy ones.
-    /// An automatic rebalance (`motive`) first calls this with a `count` of 0, to choose the connections that its later
-    /// calls may close.
+    /// Starts closing `count` connections, or fewer if the others are busy. `usize::MAX` includes the busy ones.
+    /// `motive` is set for an automatic rebalance, whose first call has a `count` of 0 and only selects the candidates.
     pub(super) fn begin_shedding(
         &mut self,
         count: usize,

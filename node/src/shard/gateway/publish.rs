@@ -207,9 +207,9 @@ fn is_workers(env: &Env, publish: &Publish) -> bool {
     env.settings.config.workers.enabled && publish.id.starts_with(PUBLISH_ID_PREFIX)
 }
 
-/// Builds the write that stores a publish of the HTTP API or the Redis bridge as its room's retained event, if its name
-/// is in `replay.retain`. If the publish excepts rooms, the write deletes the retained event instead. Digests (packed
-/// room lists) do not count as exceptions, because they only prevent duplicates for members of several rooms.
+/// Builds the write that stores a publish from the HTTP API or the Redis bridge as its room's retained event. `None`
+/// unless the event's name is in `replay.retain`. If the publish excludes any room, the write deletes the retained
+/// event instead. Exclusions that only prevent duplicates for members of several rooms (digests) do not count.
 fn write_of_value(env: &Env, publish: &Publish) -> Result<Option<Box<Write>>, Refused> {
     let log = value_log_of(env, || publish.room.clone(), &publish.payload).filter(|_| !is_workers(env, publish));
     let Some(log) = log else { return Ok(None) };

@@ -1,13 +1,13 @@
 //! Reads from a recovery token which old events its client already has, so that a replay can omit them.
 //!
-//! A token has the last offset that its session was sent in each room. A new session of the same client *inherits*
-//! those positions for a few seconds, because its first event replaces the token. For a room in which it is then sent
-//! nothing, it keeps a *bookmark*: a hash of the position of the client's last event there, which stays valid in later
-//! epochs.
+//! A token has the last offset that its session was sent in each room. When a client reconnects with a new session, the
+//! first event replaces its token, so the new session copies (*inherits*) the old offsets for a few seconds. For a room
+//! with no new event in that time, it then keeps a *bookmark*: a hash of the position of the client's last event there.
+//! Unlike an offset, a bookmark stays in the token when the room's epoch changes.
 //!
 //! Invariants:
-//! - Inherited positions and bookmarks have keys of their own, which no recovery reads.
-//! - A token only narrows a replay, so a forged one harms only its sender.
+//! - Inherited offsets and bookmarks have their own keys in the token, which session recovery does not read.
+//! - A token can only shorten a replay, so a forged one harms only the client that sends it.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Positions, WORKER_ROOMS_MAX, room_hash};
 
-/// The low bits that identify a key in a recovery token as an inherited position or a bookmark.
+/// The low bits that tag a key in a recovery token as used only to shorten replays, and not to recover the session.
 const MARK: u64 = 0x5e_ed51;
 const MARK_BITS: u32 = 24;
 
@@ -24,8 +24,8 @@ fn marked(key: u64) -> u64 {
     key >> MARK_BITS << MARK_BITS | MARK
 }
 
-/// Whether a key in a recovery token belongs to this module: that of a position inherited from an earlier session, or
-/// of a bookmark for the client's last event in a room.
+/// Whether a key in a recovery token serves only to omit events from a replay. Such a key holds an offset copied from
+/// the client's previous session, or a hash of the position of the client's last event in a room.
 pub(crate) fn owns(key: u64) -> bool {
     marked(key) == key
 }
@@ -50,8 +50,8 @@ fn bookmark(at: Position) -> u64 {
     xxh3_64_with_seed(&at.n.to_be_bytes(), at.lineage) >> MARK_BITS
 }
 
-/// The offset of the newest of a room's `frames` that the client already has, according to the inherited positions and
-/// bookmarks in its token. Returns 0 if it has none.
+/// The offset of the newest of a room's `frames` that the client already has, according to the entries that its
+/// recovery token keeps for replays. Returns 0 if it has none of them.
 pub(crate) fn last_offset(positions: &Positions, frames: &[Arc<Frame>]) -> u64 {
     let marked_at = frames.first().and_then(|frame| positions.at(bookmark_key(&frame.room)));
     let is_shown = |frame: &&Arc<Frame>| {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bookmark_covers_its_event_in_any_epoch_unless_a_later_position_does_more() {
+    fn a_bookmark_identifies_the_clients_last_event_after_an_epoch_change_unless_a_later_offset_is_known() {
         let (room, mut positions) = (RoomKey::new("/", "a"), Positions::default());
         for (n, expected) in [(10, 10), (20, 20), (5, 0), (20, 20)] {
             set_bookmark(&mut positions, &room, Position { lineage: 7, n });

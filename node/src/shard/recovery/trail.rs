@@ -128,8 +128,8 @@ pub(crate) struct Trail {
     /// Oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     room_marks: Vec<RoomMark>,
-    /// The time at which a node of version 0.7.0 or older took this session over from the workers. Set while the client
-    /// may still lack events from before that time.
+    /// Only for a session that began in a worker's memory: when a node of version 0.7.0 or older moved it into the
+    /// cluster's store. Kept while the client may still lack events from before that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     adopted_us: Option<u64>,
     /// When the session last changed after its worker had reported it.

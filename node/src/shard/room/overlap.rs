@@ -68,8 +68,8 @@ impl<'a> Digests<'a> {
     }
 }
 
-/// Packs these rooms into one name for a message's `except` list. Zeros take the place of the first hash, so that the
-/// name is never mistaken for one of the metadata tags that the mesh stores in that list.
+/// Packs the hashes of these rooms into one name for a message's `except` list. The name starts with a dummy hash of
+/// zeros, so that it is never mistaken for one of the metadata tags that the mesh stores in that list.
 pub(crate) fn digest(rooms: &[ByteString]) -> ByteString {
     let hashes: String = rooms.iter().map(|room| hash(room)).collect();
     format!("{DIGEST_PREFIX}{}{hashes}", "0".repeat(HASH_CHARS)).into()

@@ -107,7 +107,7 @@ fn a_session_that_may_rely_on_its_instance_moves_only_after_polls_have_reached_o
     let session = || Ok(Movable { may_rely_on_instance: true, ..browser() });
     let mut it = Fixture::new(session());
     assert_eq!(it.offer(), Err(RelayCause::StickyPolls));
-    // The WebSocket has reached another node, but the next session's requests are still not held.
+    // A WebSocket that reaches another node does not show that polls do, so the next session's poll is served here.
     it.moves.note_ended(sid(0));
     it.moves.insert(sid(0), session(), it.now);
     assert_eq!(it.request(Arrival { is_forwarded: false, ..POLL }).try_recv(), Ok(Destination::Here));

@@ -4,8 +4,8 @@
 //! connection's own output leaves before that. So before a connection gets output by another route, what its rooms
 //! still hold for it is moved into its own output.
 //!
-//! Invariant: at most one room's log holds undelivered worker packets for a connection, and everything in the
-//! connection's own output is older than those packets.
+//! Invariant: a connection's undelivered worker packets are in its own output buffer and in the shared buffer (*log*)
+//! of at most one room. Those in its own buffer are the older ones.
 
 pub(super) mod acks;
 mod backlogs;

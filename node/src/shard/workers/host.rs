@@ -67,11 +67,11 @@ pub(crate) trait Host {
     fn submit(&mut self, request: Request, message: Result<Option<Publish>, Refused>, now: Instant);
     /// Reads a page of history. The request gets its reply after this call has returned.
     fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>);
-    /// Reads the hidden room that stores a retained event (`replay.retain`). The reply goes to `retainer` or
-    /// `value_writer`, after this call has returned.
+    /// Starts reading a room's retained event (`replay.retain`) from the store. The result is passed to the module
+    /// `retainer` or `value_writer`, always after this call has returned.
     fn read_value(&mut self, request: ValueRequest);
-    /// Writes to the hidden room that stores a retained event. The reply goes to `value_writer`, after this call has
-    /// returned.
+    /// Starts writing a room's retained event to the store. The result is passed to the module `value_writer`, always
+    /// after this call has returned.
     fn write_value(&mut self, request: ValueRequest, message: Publish, now: Instant);
     /// Counts a session that has become live, and schedules the renewal of its record.
     fn activate_session(&mut self, socket: &SocketRef, now: Instant);

@@ -2,7 +2,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `handover` | Continues the connections whose worker has been granted their key of `workers.route_by` |
+//! | `handover` | Lets a waiting connection proceed once its worker owns its routing key (`workers.route_by`) |
 //! | `balancer` | Runs a new worker's middleware on connections, and then moves them there |
 //! | `mover` | The steps of a move |
 //! | `audit` | The requests by which nodes compare their routing keys, and find the operations that they have missed |

@@ -1,4 +1,4 @@
-//! The workers' operations and the joins that must wait, and what they wait for.
+//! Delays workers' operations and sockets' joins where that is needed to deliver events in order.
 //!
 //! | Module | State |
 //! |---|---|

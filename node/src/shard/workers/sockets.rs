@@ -9,7 +9,7 @@
 //! | `changes` | Keeps the rooms of a socket equal to those in its worker's tables |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `catch_up` | Sends a new member what was published before its subscription |
-//! | `late_removals` | Closes the connections for which a bulk join, leave or disconnect comes out of order |
+//! | `late_removals` | Closes a connection if a bulk join, leave or disconnect would reach it out of order |
 //! | `continuity` | Closes the connections that may have missed events |
 //! | `closing` | Ends a connection |
 //! | `cancellation` | Ends a socket's recovery |

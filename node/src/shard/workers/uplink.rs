@@ -150,9 +150,9 @@ impl<'a, G: Host> Uplink<'a, G> {
         let Some(owned) = gateway.workers().connections.get(key) else { return };
         let route = peers.routes_by_namespace().then(|| RouteKey::of(namespace.as_bytes()));
         let is_elsewhere = route.is_some_and(|route| peers.is_elsewhere(route, &owned.link));
-        // Refuse a namespace whose routing key belongs to another worker, unless it is one of the connection's own
-        // keys, which the connection follows when it moves. An old worker that stays to finish its clients also accepts
-        // their further namespaces.
+        // Refuse a namespace that `workers.route_by` assigns to another worker. There are two exceptions: the
+        // connection already uses that routing key, and will move with it; or its worker is an old one that keeps
+        // serving its existing clients.
         if is_elsewhere
             && !owned.link.lingers()
             && owned.route.is_some()

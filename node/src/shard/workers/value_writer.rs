@@ -39,8 +39,8 @@ pub(crate) fn push(gateway: &mut impl Host, mut write: Write, mut request: Optio
     send(gateway, &log, key, now);
 }
 
-/// Publishes `key`, the message that stores a replaced write's idempotency key, and then the next queued write to the
-/// hidden room `log` if it is ready.
+/// Starts the next queued write of a retained event to the hidden room `log`, if it is ready. `key` is published first:
+/// it is a message that stores only the idempotency key of a superseded write.
 fn send(gateway: &mut impl Host, log: &RoomKey, key: Option<Publish>, now: Instant) {
     if let Some(message) = key {
         gateway.write_value(ValueRequest::Key(log.clone()), message, now);
@@ -85,7 +85,7 @@ pub(crate) fn complete_check(gateway: &mut impl Host, log: &RoomKey, history: &H
     let value = values::newest(&history.frames).filter(|frame| !values::is_removal(frame));
     let (Freshness::Behind(last), Some(value)) = (freshness, value) else { return shared.seen().note_checked(log) };
     let stamp = Stamp { time_us: Stamp::of(value).time_us.saturating_add(1), ..last };
-    // If the write cannot be queued now, a later check retries: checks repeat until one finds the event deleted.
+    // If the deletion cannot be queued now, the next periodic check of this event tries again.
     if let Some(write) = shared.try_write(log.clone(), stamp, None) {
         push(gateway, write, None, now);
     }

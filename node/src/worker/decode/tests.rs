@@ -136,7 +136,7 @@ proptest! {
 }
 
 #[test]
-fn a_header_of_the_application_may_have_text_beyond_ascii() {
+fn a_response_header_may_have_non_ascii_text_but_no_line_break() {
     let response = serde_json::from_str(r#"{"headers": [["set-cookie", "city=Köln"], ["x-split", "a\nb"]]}"#).unwrap();
     let Ok(Verdict::Accept(Acceptance { headers, .. })) = verdict(true, response) else { panic!("no acceptance") };
     assert_eq!(headers.values().collect::<Vec<_>>(), ["city=Köln"]);

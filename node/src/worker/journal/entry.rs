@@ -35,8 +35,8 @@ pub(crate) struct Entry {
     pub(crate) types: Types,
     /// Only the source's own sockets are selected.
     pub(crate) local: bool,
-    /// Whether the entry marks the place of a message that is also stored in a room's history. It is not serialized, so
-    /// only the node that received the message knows this.
+    /// Whether this broadcast is also stored in a room's history. The flag is not serialized, so it is false in entries
+    /// fetched from another node.
     #[serde(skip)]
     pub(crate) is_marker: bool,
     pub(crate) effect: Effect,

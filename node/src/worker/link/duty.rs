@@ -59,8 +59,8 @@ impl Duty {
         self.lingering.load(Relaxed)
     }
 
-    /// Sets whether the worker still gets new clients and HTTP requests while it finishes its old clients. That is
-    /// needed when the whole instance is stopping, because no newer process takes over.
+    /// Sets whether an old worker that is waiting for its clients to leave still gets new clients and HTTP requests. It
+    /// must when the whole instance is stopping, because no newer process takes over.
     pub(crate) fn set_last_resort(&self, last_resort: bool) {
         self.last_resort.store(last_resort, Relaxed);
     }

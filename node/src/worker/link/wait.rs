@@ -15,20 +15,20 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The queueing delay from which a worker counts as behind.
+/// A worker counts as falling behind once its clients' packets wait this long to be handled.
 pub(crate) const BEHIND: Duration = Duration::from_secs(1);
 /// The queueing delay above which `starling status` fails.
 pub(crate) const OVERLOADED: Duration = Duration::from_secs(10);
-/// The least time between two `PROBE` frames. It is just below two ping intervals, because the ping timer that sends
-/// them may fire early or late.
+/// The minimum interval between two `PROBE` frames, which measure a worker's queueing delay. The ping timer sends them
+/// and may fire a little early, so this is just below two of its usual intervals.
 const PROBE_PAUSE: Duration = Duration::from_millis(450);
 /// The most unanswered `PROBE` frames on one link.
 const PROBES_MAX: usize = 4_096;
-/// A worker that has had a `PROBE` frame to answer for this long, and has answered none, counts as blocked and not
-/// merely slow.
+/// A worker counts as blocked, and not merely slow, once a `PROBE` frame has been pending for this long and the worker
+/// has answered no other in that time.
 pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(4);
-/// An event name counts as slow if its handlers have run this long in total in one of the worker's timing reports,
-/// which covers about a second.
+/// An event name counts as slow once its handlers have run for this long in total within one of the worker's timing
+/// reports. Each report covers about a second.
 const SLOW_EVENT_MIN: Duration = Duration::from_millis(200);
 const SLOW_EVENT_KEPT: Duration = Duration::from_secs(15);
 
@@ -38,8 +38,8 @@ pub(crate) struct Wait {
     /// Whether a client's frame has been queued for the worker since the last `PROBE` was due. If so, another is needed
     /// to measure the queueing delay.
     has_input: AtomicBool,
-    /// The longest time for which this node has held a client's packet for lack of flow-control credit, since the last
-    /// `PROBE` was due.
+    /// The longest time for which this node has delayed a client's packet because the worker had granted no
+    /// flow-control credit. It counts towards the queueing delay, and is reset for each measurement.
     held_ms: AtomicU64,
     state: Mutex<State>,
 }
@@ -106,8 +106,8 @@ impl Wait {
         state.oldest(now).min(since_reply) >= BLOCKED_AFTER
     }
 
-    /// Picks the slowest event from a worker's report of handler times. The event picked before counts double, so that
-    /// an alert's label does not alternate between two similar events.
+    /// Records which event name took the most handler time in a worker's report. The time of the previously recorded
+    /// name is doubled, so that an alert's label does not alternate between two similarly slow events.
     pub(crate) fn note_handlers<'a>(&self, times: impl Iterator<Item = (&'a str, Duration)>, now: Instant) {
         let slow_event = &mut self.state.lock().slow_event;
         let is_current = |name: &str| slow_event.as_ref().is_some_and(|(current, _)| current == name);
@@ -117,8 +117,8 @@ impl Wait {
         }
     }
 
-    /// The name of the event whose handlers have recently run longest. `None` unless the queueing delay is at least
-    /// `BEHIND`.
+    /// The name of the event whose handlers have recently taken the most time. `None` unless the worker is falling
+    /// behind, with a queueing delay of at least `BEHIND`.
     pub(crate) fn slow_event(&self, now: Instant) -> Option<String> {
         let (name, at) = self.state.lock().slow_event.clone()?;
         (now < at + SLOW_EVENT_KEPT && self.duration(now) >= BEHIND).then_some(name)
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_probes_under_way_are_bounded() {
+    fn the_number_of_unanswered_probe_frames_is_bounded() {
         let (wait, start) = (Wait::default(), clock::now());
         let sent = (0..5_000).filter(|second| {
             wait.note_input();

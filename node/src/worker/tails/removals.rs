@@ -1,7 +1,7 @@
 //! The recent bulk joins, leaves and disconnects (*removals*) of one worker or emitter feed. They are kept apart from
 //! its other operations, so that a peer can still fetch them after a burst of broadcasts.
 //!
-//! Invariant: the record has every bulk operation after the position `start`.
+//! Invariant: a `Record` holds every bulk operation whose sequence number is greater than its `start`.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 256 << 10;
 /// The reply to a peer that lacks bulk joins, leaves or disconnects of one worker or emitter feed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Missed {
-    /// The position up to which `frames` has all the requested bulk operations.
+    /// The sequence number, among the sender's operations, up to which this reply lists every requested bulk operation.
     pub(crate) upto: u64,
     #[serde(with = "base64_bytes")]
     frames: Bytes,
@@ -68,8 +68,8 @@ impl Record {
         }
     }
 
-    /// The bulk operations for a peer that has everything up to the position `after`. `upto` is this node's position.
-    /// If some have already been dropped, the reply is empty and covers nothing beyond `after`.
+    /// The bulk joins, leaves and disconnects for a peer that has the sender's operations up to number `after`, while
+    /// this node has them up to `upto`. If some have been evicted, the reply is empty and ends at `after`.
     pub(super) fn since(&self, after: u64, upto: u64) -> Missed {
         if after < self.start {
             return Missed { upto: after, frames: Bytes::new() };
@@ -85,7 +85,7 @@ mod tests {
     use crate::worker::command::{BulkAction, Target};
 
     #[test]
-    fn a_full_record_lists_the_removals_only_for_a_peer_that_has_the_dropped_ones() {
+    fn after_an_eviction_only_a_peer_that_has_the_evicted_bulk_operations_gets_the_rest() {
         let (mut record, rooms) = (Record::default(), vec!["r".repeat(BYTES_MAX / 4).into()]);
         for position in 1..=5 {
             let target = Target { namespace: "/".into(), rooms: rooms.clone(), ..Target::default() };

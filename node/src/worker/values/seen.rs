@@ -1,7 +1,7 @@
-//! The last broadcast that this node has received for each room and event name of `replay.retain`. It shows whether the
-//! hidden room that stores those events, their *log*, is up to date when it is read.
+//! Remembers the last broadcast that this node has received for each room and event name of `replay.retain`. A reader
+//! of the stored event compares the two, to detect that the store is out of date.
 //!
-//! Invariant: the table has the last event of every log that has had one since `complete_since_us`.
+//! Invariant: the table has an entry for every room and name that has had a broadcast since `complete_since_us`.
 
 use std::sync::{Arc, Weak};
 
@@ -11,15 +11,15 @@ use super::{EventKey, Stamp, newest};
 use crate::{formats::maps::HashMap, worker::link::Link};
 
 const SECOND_US: u64 = 1_000_000;
-/// An entry stays at least this long, unless the table is full. By then the node that stores the entry's event has
-/// succeeded or given up.
+/// How long a received retained event is remembered at least, unless the table is full. By then its write to the store
+/// has either succeeded or been abandoned.
 const KEPT_US: u64 = 45 * SECOND_US;
 /// The memory limit for the table of the last received retained events.
 const BYTES_MAX: usize = 8 << 20;
 /// The bytes that an entry counts against `BYTES_MAX`, in addition to the length of its key.
 const ENTRY_BYTES: usize = 160;
-/// For this long after a stored event's timestamp, the live broadcast of that event and earlier ones may still reach
-/// this node.
+/// The longest expected delay between a retained event's timestamp and the arrival of its live broadcast at this node.
+/// Until then, the stored copy is not sent to a new member, because it could overtake earlier live events.
 const ARRIVAL_US: u64 = 15 * SECOND_US;
 /// The delay before the first check that a received event has been stored, and between repeated checks.
 const CHECK_US: u64 = 2 * SECOND_US;
@@ -28,10 +28,11 @@ const CHECK_US: u64 = 2 * SECOND_US;
 struct Entry {
     time_us: u64,
     event: EventKey,
-    /// The link that brought the event, if its worker or emitter retries until the event is stored. No check is needed
-    /// while that link is open.
+    /// The link of the worker or emitter that sent the event, if that sender retries until the event is stored. While
+    /// the link is open, this node need not check the store itself.
     sender: Weak<Link>,
-    /// When to check that this event has been stored. `None` once it has, or once no outdated event is left to delete.
+    /// When to check that this event has reached the store. `None` once a check has found it there, or has found no
+    /// older event that would have to be deleted.
     check_at_us: Option<u64>,
 }
 
@@ -45,8 +46,8 @@ pub(crate) enum Freshness {
     Ahead,
 }
 
-/// The last broadcast that this node has received for each room and retained event name. Entries expire in two
-/// generations, of which the older is dropped as a whole.
+/// The last broadcast that this node has received for each room and retained event name. To expire entries cheaply, it
+/// uses two maps: periodically `older` is dropped, and `recent` takes its place.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     recent: HashMap<RoomKey, Entry>,
@@ -62,8 +63,8 @@ impl Seen {
         self.recent_bytes + self.older_bytes
     }
 
-    /// Records the latest event for `log`, the hidden room that stores it. Whether it was stored is checked after the
-    /// link `sender` has ended, or after a short delay if `sender` is `None`.
+    /// Records that this node has received a retained event, which belongs in the hidden room `log`. Also schedules a
+    /// check that it gets stored: after a short delay, but not while the link `sender` is open.
     pub(crate) fn note(&mut self, log: &RoomKey, event: EventKey, sender: Option<&Arc<Link>>, time_us: u64) {
         if self.recent_bytes >= BYTES_MAX / 2 {
             self.drop_older(time_us);
@@ -76,7 +77,8 @@ impl Seen {
         }
     }
 
-    /// Records that this node may have missed broadcasts up to now, so that no read of a retained event waits for them.
+    /// Records that this node may have missed live broadcasts up to now. A retained event stored before now is then
+    /// sent to new members without waiting for its live broadcast.
     pub(crate) fn note_missed(&mut self, now_us: u64) {
         self.complete_since_us = now_us;
     }
@@ -106,8 +108,8 @@ impl Seen {
         if stored.is_some_and(is_expected) { Freshness::Ahead } else { Freshness::Current }
     }
 
-    /// Drops old entries. Returns up to `count` hidden rooms that are due for a check, because the last event received
-    /// for them may never be stored.
+    /// Expires old entries, and returns up to `count` retained events whose write may have been lost, so that the
+    /// caller checks the store. Each is given as the hidden room that should store it.
     pub(crate) fn take_doubtful(&mut self, count: usize, now_us: u64) -> Vec<RoomKey> {
         if now_us >= self.recent_since_us + KEPT_US {
             self.drop_older(now_us);
@@ -123,7 +125,8 @@ impl Seen {
         doubtful.take(count).map(postpone).collect()
     }
 
-    /// Ends the checks of the hidden room `log`, because it stores the last received event or no event at all.
+    /// Stops checking whether the last received retained event has reached the hidden room `log`. Call this when that
+    /// room holds no outdated event.
     pub(crate) fn note_checked(&mut self, log: &RoomKey) {
         if let Some(entry) = self.recent.get_mut(log).or_else(|| self.older.get_mut(log)) {
             entry.check_at_us = None;
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_behind_until_it_has_the_last_event_or_a_later_one() {
+    fn the_store_is_behind_until_it_has_the_last_received_event_or_a_later_one() {
         let [first, second] = ["a", "b"].map(EventKey::of_publish);
         let [on, off] = [b"1", b"0"].map(|content| EventKey::of_content(content));
         let compare = |last, writes: &[_]| {
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_ahead_for_as_long_as_its_event_can_arrive() {
+    fn the_store_is_ahead_while_the_live_broadcast_of_its_event_can_still_arrive() {
         let (mut seen, stored) = (Seen::default(), frames(&[(10, Some(EventKey::of_publish("a")))]));
         assert_eq!(seen.compare(&log(), &stored, 9 + ARRIVAL_US), Freshness::Ahead);
         assert_eq!(seen.compare(&log(), &stored, 10 + ARRIVAL_US), Freshness::Current);
@@ -176,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_needs_checks_from_the_end_of_its_senders_link_until_one_succeeds() {
+    fn the_store_is_checked_repeatedly_after_the_senders_link_ends_until_a_check_succeeds() {
         let (mut seen, link) = (Seen::default(), Arc::new(Link::default()));
         seen.note(&log(), EventKey::of_publish("a"), Some(&link), 0);
         assert!(seen.take_doubtful(1, CHECK_US).is_empty());

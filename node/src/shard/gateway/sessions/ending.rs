@@ -91,7 +91,7 @@ impl Gateway {
             Some(_) if workers.connections.has_route(key) => false,
             // Skip a client of an old worker that stays to finish its clients, because the client would lose its state.
             Some(_) if workers.link_of(key).is_some_and(|link| link.lingers()) => false,
-            // Move only the clients of workers that lag, because the node's other workers may keep up.
+            // The queueing delay keeps growing. Move only clients of the workers that lag, as the others may keep up.
             Some(Motive::Backlog) => workers.link_of(key).is_some_and(|it| it.wait().duration(now) > ping_timeout / 2),
             Some(Motive::Wait | Motive::Overshoot | Motive::Uneven) => true,
         };

@@ -1,5 +1,5 @@
-//! Keeps a shard's message caches, and its records of replay rooms without members, within their shares of the memory
-//! budget.
+//! Keeps a shard's message caches within their share of the node's memory budget. It does the same for the state of the
+//! rooms that have events stored for replay but no members.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use crate::{
     shard::context::Context,
 };
 
-/// The pause after a check of the caches' sizes, as a multiple of the time that the check took, because it visits every
-/// room. No timer ends the pause, because caches grow only while the event loop runs.
+/// The pause between two checks of the caches' sizes, as a multiple of the last check's duration. Checks are costly,
+/// because they visit every room. They need no timer, because the caches do not grow while the shard is idle.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest pause between two checks. It is short, because a few caches can quickly fill a small container.
@@ -21,8 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct Caches {
     next_check: Option<Instant>,
-    /// The bytes that this shard's caches, room records and indexes used at the last check. A kind of memory that had
-    /// no limit then counts as 0.
+    /// The bytes that this shard's caches, room records and indexes used at the last check. Each is measured only while
+    /// it has a limit, and is 0 otherwise.
     held: Shares,
 }
 

@@ -46,8 +46,8 @@ pub(crate) struct Replay {
     pub(crate) trail: Trail,
     /// The client's positions before the events.
     pub(crate) token: Positions,
-    /// When the node received the newest replayed broadcast to a history room whose stored copy was not found, and so
-    /// may be uncommitted. `None` if there is no such broadcast.
+    /// The arrival time of the newest missed broadcast that should be in a room's history but was not found there, and
+    /// so may not be committed yet. `None` if there is none.
     pub(crate) uncommitted_us: Option<u64>,
 }
 
@@ -128,8 +128,8 @@ impl Run<'_> {
             Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
             Effect::Broadcast(_) if frame.is_none_or(|it| self.has_passed(it)) && self.came_unordered(entry) => {}
             Effect::Broadcast(frames) => {
-                // Note a broadcast whose stored copy is missing. One to the socket's own id is exempt: it is never
-                // stored.
+                // Record a broadcast that is missing from the room's history, because its commit may be pending. A
+                // broadcast to the socket's own id is never stored, so it does not count.
                 if entry.is_marker && frame.is_none() && !entry.rooms.contains(&self.claimed.query.socket) {
                     self.replay.uncommitted_us = self.replay.uncommitted_us.max(Some(entry.time_us));
                 }

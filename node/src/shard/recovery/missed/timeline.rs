@@ -33,12 +33,12 @@ pub(super) fn time_us(frame: &Frame) -> u64 {
     frame.time_ms.saturating_mul(1_000).saturating_add(999)
 }
 
-/// Groups journal entries by their worker or emitter. An entry's time is lowered to that of any later entry of its
-/// group, so that the times never decrease.
+/// Groups journal entries by their worker or emitter, each with a time for sorting. Within a group the times never
+/// decrease: an entry gets the time of a later entry if that is lower.
 ///
-/// That is needed because the times come from different nodes. Only the socket's old node has the socket's `EMIT`
-/// entries, and may have received one later than the new node received the next broadcast. The `EMIT`'s time would then
-/// sort that broadcast after the events that it caused.
+/// The times can be out of order because they come from different nodes. A direct emit is recorded only by the socket's
+/// old node, possibly later than the new node recorded the worker's next broadcast. Without the correction, that
+/// broadcast would be sorted after the events that it caused.
 fn by_source<'a>(entries: impl Iterator<Item = &'a Entry>) -> BTreeMap<u64, VecDeque<(u64, &'a Entry)>> {
     let mut sources = BTreeMap::<u64, VecDeque<_>>::new();
     entries.for_each(|entry| sources.entry(entry.source).or_default().push_back((entry.time_us, entry)));

@@ -302,8 +302,8 @@ impl Connections {
         {
             return Some(now + MOVING_RETRY);
         }
-        // Hold a DISCONNECT until the worker has replied to the CONNECT of its namespace. A stock server might already
-        // have replied, because it has no delay between node and worker.
+        // Delay a client's DISCONNECT until the worker has replied to its CONNECT for that namespace. A stock server,
+        // which has no hop to a worker, might have replied before the DISCONNECT arrived.
         let is_early = matches!(input, Input::Packet(Packet::Disconnect { nsp }) if owned.has_reserved(nsp));
         let lacks_credit = !link.has_credit() && !link.has_ended();
         let held = limiter.time_held(is_early || lacks_credit, now)?;

@@ -29,8 +29,8 @@ struct Handshake {
     verdict: Option<oneshot::Sender<Verdict>>,
     /// The worker has already closed the connection.
     closed: bool,
-    /// The handshake is repeated here to move a session that another node has already accepted. So a refusal does not
-    /// affect the client.
+    /// Whether this handshake is a repetition, made to move a session here from the node that first accepted it. If the
+    /// worker refuses it, the client is not affected.
     is_repeated: bool,
     saved: Option<Box<Saved>>,
     route: Option<RouteKey>,
@@ -98,7 +98,8 @@ impl<'a> Handshaker<'a> {
         Some((id, decided))
     }
 
-    /// Keeps a refusal of this handshake out of the worker's statistics, because another node has accepted the client.
+    /// Marks a handshake as a repetition of one that another node has accepted. A refusal then does not count in the
+    /// worker's admission statistics.
     pub(crate) fn mark_repeated(&mut self, id: ConnId) {
         self.state.offered.get_mut(&id).into_iter().for_each(|handshake| handshake.is_repeated = true);
     }

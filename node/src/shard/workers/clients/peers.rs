@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// How long after a worker's broadcast has arrived on its link the stored copy can still arrive from the room's owner.
+/// A broadcast to a room with history reaches a node twice: on the worker's link, and as a stored copy from the room's
+/// owner. This is the longest expected delay of the second after the first.
 pub(crate) const LATE_MAX: Duration = Duration::from_secs(30);
 /// How long a worker that only other nodes reach may hold a key without a connection that a census finds. It may still
 /// be saving the document, and meanwhile a new connection can join its grant.

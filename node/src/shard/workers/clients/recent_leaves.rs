@@ -12,7 +12,8 @@ use bytestring::ByteString;
 
 use crate::formats::conn_key::ConnKey;
 
-/// How long after a client's DISCONNECT its packets for that namespace count as sent together with it, and are dropped.
+/// For this long after a client's DISCONNECT, its further packets for that namespace are silently dropped. A stock
+/// server does the same with packets that it reads together with the DISCONNECT.
 const KEPT_FOR: Duration = Duration::from_secs(1);
 /// The most DISCONNECTs that a shard remembers. Few are needed, because it handles the packets of one network read
 /// consecutively.

@@ -15,20 +15,20 @@ use crate::{
     },
 };
 
-/// A join counts as a reconnected client's rejoin if the application's handler that makes it began within this time
-/// after the socket's admission.
+/// After a client reconnects, its joins count as rejoins if their handler starts within this time of the socket's
+/// connection. A rejoin does not replay the events that the client already has.
 const REJOIN_WINDOW: Duration = Duration::from_secs(5);
-/// The longest time for which a worker counts a handler as running.
+/// The maximum age that a worker reports for the application's handler that makes a join.
 const HANDLER_MAX: Duration = Duration::from_secs(10);
-/// How long a new session keeps the positions from the client's previous recovery token. That is long enough for the
-/// replay of the last possible rejoin to end.
+/// How long a reconnected client's new session keeps the room offsets from its previous recovery token. They show which
+/// events a replay can omit, so they must outlast the latest possible rejoin and its replay.
 pub(crate) const INHERITED_FOR: Duration = REJOIN_WINDOW.saturating_add(HANDLER_MAX).saturating_add(Replay::WAIT_MAX);
 
 /// Which of a room's old events a joining socket must be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     All,
-    /// Only the events after the positions in the client's previous token.
+    /// Only the events that the client lacks, according to the recovery token of its previous session.
     Rest,
     /// No events: the client has reconnected, but no token shows which ones it has.
     Nothing,
@@ -39,8 +39,8 @@ enum State {
     /// The application uses `auth.pid` for its own purpose, so the node cannot give the client a `pid` (private session
     /// id).
     OwnPid,
-    /// The socket awaits its worker's admission. Holds the positions that its new session inherits, if the client's
-    /// previous session left any that this node can read.
+    /// The worker has not accepted the socket's CONNECT yet. Holds the room offsets from the recovery token of the
+    /// client's previous session, or `None` if this node cannot read them.
     Entering(Option<Positions>),
     Admitted {
         at: Instant,
@@ -53,8 +53,8 @@ enum State {
 pub(crate) struct Reconnects(ThinVec<(ByteString, State)>);
 
 impl Reconnects {
-    /// Records what the `pid` and `auth` of a CONNECT show about the client's previous session. The CONNECT's socket is
-    /// the last in `reserved`, the connection's sockets that await admission.
+    /// Records whether a CONNECT comes from a reconnecting client and which events that client has, judging by its
+    /// `pid` and `auth`. `reserved` lists the connection's pending sockets, of which the last belongs to this CONNECT.
     pub(crate) fn note_connect(&mut self, reserved: &[SocketRef], pid: &Presented, auth: Option<&str>, now: Instant) {
         self.0.retain(|(id, state)| state.is_recent(now) || reserved.iter().any(|socket| socket.socket == *id));
         let state = match pid {
@@ -64,8 +64,8 @@ impl Reconnects {
                 Some(RecoveryIntent::Recover { token: Some(token), .. }) => {
                     State::Entering(Positions::from_token(&token).map(|token| shown::inherit(&token)))
                 }
-                // A client without a recovery token has received no event. The exception is a `pid` that a worker has
-                // issued, because a node cannot read the tokens of those sessions.
+                // A client with a `pid` but no recovery token has received no event yet. That does not hold if a worker
+                // issued the `pid`: the client may then have a token that a node cannot read.
                 Some(RecoveryIntent::Recover { pid, token: None }) => {
                     State::Entering((!is_workers_pid(&pid)).then(Positions::default))
                 }
@@ -80,8 +80,8 @@ impl Reconnects {
         self.state(socket) != Some(&State::OwnPid)
     }
 
-    /// Records the admission of a new socket. If it `has_session`, returns the positions that this session inherits
-    /// from the client's previous recovery token.
+    /// Records that the worker has accepted a new socket. If the socket has a recoverable session, returns the room
+    /// offsets from the client's previous recovery token, for the new session to keep.
     pub(crate) fn admit(&mut self, socket: &SocketRef, has_session: bool, now: Instant) -> Option<Positions> {
         let (_, state) = self.0.iter_mut().find(|(id, _)| *id == socket.socket)?;
         let State::Entering(positions) = state else { return None };
@@ -99,7 +99,8 @@ impl Reconnects {
         }
     }
 
-    /// Whether a replay may still need the positions that the socket has inherited from its client's previous session.
+    /// Whether the socket reconnected so recently that a replay may still need the room offsets from its previous
+    /// session, to omit the events that the client has.
     pub(crate) fn needs_inherited(&self, socket: &SocketRef, now: Instant) -> bool {
         self.state(socket).is_some_and(|state| state.is_recent(now))
     }
@@ -127,7 +128,7 @@ mod tests {
     };
 
     #[test]
-    fn a_reconnected_client_gets_a_replay_in_its_first_five_seconds_only_with_a_readable_token_and_a_new_session() {
+    fn a_rejoin_within_five_seconds_gets_a_replay_only_with_a_readable_token_and_a_recoverable_session() {
         let (pid, token) = (recovery::pid([7; 16]), Positions::from_iter([(9, 4)]).to_token());
         let rows = [
             (json!({}), true, Need::All),

@@ -1,17 +1,17 @@
 //! The recoverable sessions (connection state recovery) that the cluster holds for the workers' sockets.
 //!
-//! They use the records, claims, tokens and fan-out of built-in rooms. In addition, a record has a `Trail`: the
-//! session's positions in the workers' operations, which the nodes' journals hold.
+//! They are stored and recovered like the sessions of built-in rooms. In addition, each session's record has a `Trail`:
+//! how far the session has got in each worker's operations. A recovery replays the rest from the nodes' journals.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `progress` | How far this shard is in each worker's operations |
+//! | `progress` | How much of each worker's stream of operations this shard has received |
 //! | `connects` | The CONNECTs that await their worker's reply |
 //! | `attempt`, `attempts` | One recovery, and those that are in progress |
 //! | `tracked` | The checkpoints of a connected socket |
-//! | `announcements` | The changes that no other node has confirmed yet |
+//! | `announcements` | The changes to sessions that no other node has confirmed yet |
 //!
-//! These types make the decisions, and `restorer` and `tracker` carry them out.
+//! These types only make decisions. The modules `restorer` and `tracker` carry them out.
 
 mod announcements;
 mod attempt;
@@ -47,7 +47,7 @@ use crate::{
 /// How to end a failed attempt to recover a session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    /// False if the workers may still hold the session.
+    /// False if the cluster does not know the session, but a worker created it and may still have it in memory.
     pub(crate) is_final: bool,
     pub(crate) last_record: Kind,
 }
@@ -57,9 +57,9 @@ pub(crate) struct Failure {
 pub(crate) enum Refusal {
     /// Pass the refusal to the client.
     Forward,
-    /// The middleware has just accepted the same CONNECT during a recovery, so its credentials may be single-use. Close
-    /// the connection, and end the session that this socket was recovering. The client's next CONNECT then finds no
-    /// session, and passes through the middleware only once.
+    /// Close the connection instead, so that the client retries. The middleware has just accepted the same CONNECT
+    /// while verifying a recovery, so the refusal may only mean that its credentials are single-use. The session of the
+    /// given socket is ended too, so that the next CONNECT passes through the middleware only once.
     Reconnect(Option<SocketRef>),
 }
 
@@ -109,8 +109,8 @@ impl Sessions {
         self.waiters.push(waiter);
     }
 
-    /// Wakes the recoveries for which this shard has now applied enough of the workers' operations. `applied` maps the
-    /// positions that the shard has received to those that it has applied in one recovery's rooms.
+    /// Wakes the session recoveries that were waiting for this shard to apply more of the workers' operations. Given
+    /// how far the shard has received those, `applied` returns how far it has applied them in one recovery's rooms.
     pub(crate) fn wake_caught_up(&mut self, applied: impl Fn(&Positions, &Attempt) -> Positions) {
         for waiter in std::mem::take(&mut self.waiters) {
             self.received.refresh();

@@ -1,11 +1,11 @@
 //! The `JOINED` and `LEFT` frames that a connection's worker has not confirmed with `SEEN`.
 //!
-//! Such a frame *reports* a change of rooms that the worker did not request. The worker applies it after the joins and
-//! leaves that it has sent meanwhile, although those reach the node later. The node follows the worker's order, which
-//! is also that of a stock server, so both end with the same rooms.
+//! Such a frame, a *report*, notifies the worker of a join or leave that it did not request. Meanwhile the worker may
+//! have sent its own joins and leaves, which it applies first although the node receives them later. The node adopts
+//! the worker's order, as a stock server would have it, so that both end up with the same rooms.
 //!
-//! Invariant: each report is on its way to the worker, or its `SEEN` is on the way back. So the limits of the link's
-//! queues also bound this table.
+//! Invariant: each entry stands for a `JOINED`, `LEFT` or `SEEN` frame in transit, so the limits of the link's queues
+//! also bound this table.
 
 use std::collections::VecDeque;
 
@@ -86,8 +86,9 @@ impl Unseen {
         Some(self.0.get(&key)?.rooms.get(room)?.at_worker)
     }
 
-    /// Applies a worker's own join or leave before the room's unconfirmed `JOINED` and `LEFT` frames, as the worker
-    /// does. Returns the membership after all of them, or `None` if the room has no such frame.
+    /// Records a worker's own join or leave that has crossed `JOINED` or `LEFT` frames for the same room in transit.
+    /// The worker applied its own change first, so the node does too. Returns the membership after all the changes, or
+    /// `None` if no such frame is unconfirmed.
     pub(crate) fn precede(&mut self, key: ConnKey, room: &RoomKey, step: Step) -> Option<Member> {
         let Room { at_worker, steps } = self.0.get_mut(&key)?.rooms.get_mut(room)?;
         *at_worker = at_worker.after(step);

@@ -1,4 +1,4 @@
-//! The sockets of a shard that a worker's room names select.
+//! Resolves the room names in a worker's operation to the sockets of this shard.
 //!
 //! As in Socket.IO, any string names a room, and a socket is in the room of its own id until it leaves that. Other
 //! sockets may join that room too.
@@ -60,8 +60,8 @@ impl<'a> Selector<'a> {
         self.namesake(room).into_iter().chain(joined.into_iter().flat_map(|room| room.members().copied()))
     }
 
-    /// The socket ids of the room's members whose sessions have already reached `position` in the operations of the
-    /// worker `source`. That happens after a recovery from the journal of a node that is further ahead.
+    /// The ids of the room's members that have already received operation number `position` of the worker `source`. A
+    /// socket can be ahead of this node if its session was recovered with operations from another node.
     pub(crate) fn recovered_past(self, room: &RoomKey, (source, position): (u64, u64)) -> Vec<ByteString> {
         let sockets = self.members(room).filter_map(|key| self.clients.get(key)?.socket(room.namespace()));
         let past =
@@ -69,8 +69,8 @@ impl<'a> Selector<'a> {
         past.map(|socket| socket.id.clone()).collect()
     }
 
-    /// The hidden room of the members that an operation on the room `name` skips, because they joined that name only as
-    /// a string while `kind` is a number, or vice versa.
+    /// The hidden room that lists the sockets which an operation on the room `name` must skip. If `kind` shows that the
+    /// operation names the number 7, those are the sockets that joined only the string "7", and vice versa.
     fn foreign(self, namespace: &str, name: &str, kind: Option<RoomType>) -> Option<&'a Room> {
         self.rooms.get(self.rooms.find(&RoomKey::new(namespace, &kind?.foreign_mark(name)))?)
     }

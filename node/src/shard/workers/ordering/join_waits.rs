@@ -4,8 +4,8 @@
 //! that serve them, are in `replays` (for `replay.events`) and `values` (for `replay.retain`).
 //!
 //! Invariants:
-//! - A wait is *due* (its events may be sent) only after the handlers that were running at its join have finished.
-//! - A wait leaves the table when both of its parts have ended.
+//! - A join's stored events are sent only after the handlers that were running at the join have finished.
+//! - A join leaves the table once it awaits neither a replay nor retained events.
 
 pub(crate) mod replays;
 pub(crate) mod values;
@@ -26,13 +26,13 @@ use crate::{
     shard::socket_ref::SocketRef,
 };
 
-/// The delay between the end of a socket's handlers and its replay, in which the web page can mount or clear the list
-/// that shows the events.
+/// The delay between the end of a socket's handlers and the replay of old events to it. It gives the client's web page
+/// time to create or clear the list that will show those events.
 const PAGE_DELAY: Duration = Duration::from_millis(250);
 
 /// The state of one connection that awaits a room's stored events after a join: a replay, retained events, or both.
 struct Wait {
-    /// The joined socket. `None` from the worker's `AWAIT_REPLAY` frame until the join that this frame announces.
+    /// The socket that has joined. `None` while the worker has only announced the join, with an `AWAIT_REPLAY` frame.
     socket: Option<SocketRef>,
     began: Instant,
     /// How long the application's handler that makes the join had already run at `began`.
@@ -42,8 +42,8 @@ struct Wait {
     replay: Option<PendingReplay>,
     /// The names in `replay.retain` whose latest event the socket still lacks. `None` if it awaits no retained events.
     lacking: Option<Names>,
-    /// The retained events that have been read for this join, or sent live since. They are kept until the connection
-    /// has those of all its rooms, so that they can be sent in order.
+    /// The retained events that were read for this join, or sent live since the join. They are collected until the
+    /// reads for all of the connection's rooms have finished, so that they can be sent oldest first.
     found: Vec<Found>,
 }
 
@@ -78,8 +78,8 @@ impl JoinWaits {
         self.by_connection.get(&key).cloned().unwrap_or_default()
     }
 
-    /// Registers a join that a worker has announced, replacing any earlier one of that connection and room. It starts
-    /// with a pending replay, so that the room's events can be withheld until the join shows what the socket needs.
+    /// Registers a join that a worker has announced but not yet made, replacing any earlier one of that connection and
+    /// room. A replay is assumed at first, so that live events can be withheld until the actual join decides.
     pub(crate) fn begin(&mut self, room: &RoomKey, key: ConnKey, handler_age: Duration, now: Instant) {
         self.take_replay(room, key);
         self.end_values(room, key);
@@ -146,7 +146,7 @@ mod tests {
     use crate::{runtime::clock, shard::socket_ref::Requester};
 
     #[test]
-    fn a_wait_for_a_replay_and_values_stays_until_both_have_ended_and_only_its_replay_withholds_events() {
+    fn a_join_waits_for_both_its_replay_and_its_retained_events_but_only_the_replay_withholds_live_events() {
         for replay_ends_first in [false, true] {
             let (mut waits, room, socket) =
                 (JoinWaits::default(), RoomKey::new("/", "a"), Requester::Program.socket_ref());

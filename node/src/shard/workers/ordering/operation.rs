@@ -172,8 +172,8 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         }
         Action::Membership { namespace, change } => typed_keys(namespace, change.rooms()).collect(),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
-        // A `SEEN` confirms a join or leave of these rooms, and so changes which sockets the worker's bulk operations
-        // on them select.
+        // With `SEEN`, the worker confirms that it has applied a join or leave of these rooms. That changes which
+        // sockets its later bulk operations on those rooms select.
         Action::Seen => connections.unseen().oldest(key).to_vec(),
         Action::Write { .. }
         | Action::AwaitReplay { .. }

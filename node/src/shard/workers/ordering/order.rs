@@ -216,9 +216,9 @@ impl Order {
         self.is_stale = true;
     }
 
-    /// Breaks a deadlock in which workers' broadcasts to history rooms wait for each other, by letting one proceed.
-    /// Returns whether it did. Ignores the rooms that `is_probed` accepts, because their broadcasts wait for a history
-    /// read instead.
+    /// Breaks a deadlock in which workers' broadcasts to rooms with history wait for each other, by letting one
+    /// proceed. Returns whether it did. `is_probed` selects the rooms to ignore, because their broadcasts only wait for
+    /// a history read.
     pub(crate) fn break_cycle(&mut self, is_probed: impl Fn(&RoomKey) -> bool, now: Instant) -> bool {
         let oldest_marker = |(link, queue): (&LinkId, &Queue)| {
             let Step::Shared(Shared::Marker(publish)) = &queue.scheduler.oldest()?.step else { return None };

@@ -146,7 +146,8 @@ impl<T> Scheduler<T> {
             .chain(self.unexamined.iter().map(|(operation, _)| operation))
     }
 
-    /// All waiting operations if any of them changes a room's members, and otherwise none.
+    /// The waiting operations, for a caller that searches them for joins and leaves. As a shortcut, it is empty if none
+    /// of them changes a room's members.
     pub(super) fn waiting_changes(&self) -> impl Iterator<Item = &(T, Footprint)> {
         self.waiting.iter().take_while(|_| !self.blocked.changes.is_empty())
     }

@@ -232,8 +232,8 @@ impl Sequencer {
         }
     }
 
-    /// Whether this shard has yet to deliver the live broadcast of the stored retained event `value`, so that older
-    /// events of its worker may still follow. Always false once `value` is older than [`TIMEOUT`].
+    /// Whether a retained event (`value`) was read from the store before this shard has delivered its live broadcast.
+    /// Sending it now could overtake older events of the same worker. Always false for an event older than [`TIMEOUT`].
     pub(crate) fn is_undelivered(&self, value: &Frame) -> bool {
         self.awaits_marker(value) && Duration::from_millis(clock::wall_ms().saturating_sub(value.time_ms)) < TIMEOUT
     }
@@ -339,8 +339,8 @@ impl Sequencer {
         Some(Release { frame, only, timed_out })
     }
 
-    /// The arrival time of a room's oldest queued message, if a worker published it and it may soon be delivered
-    /// without its marker (the copy on the worker's link that fixes its place in that worker's order).
+    /// A worker's stored message arrives twice: from the room's owner, and as a *marker* on the worker's link. If a
+    /// room's oldest queued message may soon be delivered without its marker, returns when that message arrived.
     pub(crate) fn unmarked_since(&self, room: &RoomKey, now: Instant) -> Option<Instant> {
         let Queued { frame, deadline, .. } = self.rooms.get(room)?.frames.front()?;
         let is_unmarked = match self.marker_of(frame) {

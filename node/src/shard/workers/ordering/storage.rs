@@ -48,8 +48,8 @@ pub(crate) struct Request {
     pub(crate) _share: Share,
 }
 
-/// If the name of the event in `frames` is in `replay.retain` and the room retains events, returns the hidden room that
-/// stores the event in place of the room's own history.
+/// The hidden room in which the event in `frames` is stored as its room's latest event of that name. `None` if the name
+/// is not in `replay.retain`, or the room retains no events.
 pub(crate) fn value_log_of(env: &Env, room: impl FnOnce() -> RoomKey, frames: &[u8]) -> Option<RoomKey> {
     let config = &env.settings.config.replay;
     let (name, room) = (&config.retain[retained::index_of(config, frames)?], room());

@@ -2,9 +2,9 @@
 //! *log*: a hidden room that stores its latest event. A *removal* is an empty write, which deletes that event.
 //!
 //! Invariants:
-//! - A log has at most one write in flight and one queued. A newer write replaces the queued one.
-//! - A replaced write with an idempotency key is still sent at once, as a removal.
-//! - A request gets the outcome of its write, or of one that has replaced it.
+//! - Each room and event name has at most one write in flight and one queued. A newer write replaces the queued one.
+//! - If the replaced write has an idempotency key, it is sent at once without its payload, so that the key is stored.
+//! - A worker's request gets the outcome of its write, or of the write that has replaced it.
 
 use std::time::{Duration, Instant};
 
@@ -19,8 +19,8 @@ const RETRY: Duration = Duration::from_millis(250);
 /// instead. A failover takes less time.
 const VALUE_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The least time between two consecutive deletions of the same retained event. The second is still needed, because
-/// another node may have stored an event meanwhile.
+/// The minimum interval between two consecutive deletions of the same retained event. A repeated deletion is delayed
+/// and not dropped, because another node may have stored a new event meanwhile.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// A pending read or write of the hidden room that stores the retained event of one room and name.
@@ -50,7 +50,7 @@ impl ValueRequest {
 struct Log {
     in_flight: Option<(Write, Vec<Request>)>,
     next: Option<Write>,
-    /// The workers' requests that get their reply from the outcome of the write `next`.
+    /// The workers' requests to reply to once the queued write (`next`) has succeeded or failed.
     requests: Vec<Request>,
     failing_since: Option<Instant>,
     retry_at: Option<Instant>,
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_write_leaves_a_removal_with_its_idempotency_key() {
+    fn a_replaced_write_still_stores_its_idempotency_key_without_a_payload() {
         let mut writes = ValueWrites::default();
         let keyed = [(2, "b"), (3, "c"), (1, "a")].map(|(time, key)| write(time, None, Some(key)).with_key(key.into()));
         let keys = Vec::from_iter(keyed.into_iter().filter_map(|write| writes.push(write, None)));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_of_removals_is_written_once_a_second_and_delays_no_value() {
+    fn repeated_deletions_are_written_once_a_second_and_do_not_delay_a_new_event() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
         assert!(push(&mut writes, write(1, None, None), start).is_some());
         writes.complete(&log(), true, start);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_retried_then_becomes_a_removal_and_is_finally_given_up() {
+    fn a_failed_write_is_retried_then_becomes_a_deletion_and_is_finally_abandoned() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
         push(&mut writes, write(1, None, Some("1")), start);
         assert!(!writes.complete(&log(), false, start).is_given_up && writes.start(&log(), start).is_none());

@@ -1,7 +1,7 @@
 //! The requests between nodes that let a session survive the loss of its node together with its worker.
 //!
-//! Invariant: a worker's report is used only if every node except the session's own has replied, so one other node is
-//! enough to record a change.
+//! Invariant: a session is recovered from its worker's snapshot (*report*) only if every node except the session's own
+//! has replied. So notifying one other node of a change is enough to keep a stale snapshot from being used.
 
 use std::time::Duration;
 
@@ -50,7 +50,8 @@ pub(crate) enum Search {
     Found(Park),
     /// A node has not replied, or the worker does not count as lost yet.
     Undecided,
-    /// All nodes have replied, and none has a valid report of the session from its worker. Holds the reason.
+    /// All nodes have replied, and none has an up-to-date snapshot of the session from its worker. Holds the reason why
+    /// the recovery fails.
     Missing(RecoveryResult),
     Failed,
 }

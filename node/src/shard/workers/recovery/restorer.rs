@@ -171,8 +171,8 @@ impl<'a, G: Host> Restorer<'a, G> {
         Ok(record)
     }
 
-    /// Whether the events that a recovering socket has missed include a broadcast to a history room whose commit is
-    /// still expected. This shard did not wait for that commit, because the room had no members here.
+    /// Whether a session recovery must wait, because the socket has missed a broadcast to a room with history that is
+    /// not committed yet. This shard did not wait for the commit earlier, because the room had no members here.
     pub(crate) fn awaits_commit(&self, socket: &SocketRef) -> bool {
         let uncommitted_us = self.attempt(socket).and_then(|it| self.replay(it)).ok().and_then(|it| it.uncommitted_us);
         uncommitted_us.is_some_and(|at| clock::wall_us() < at + clock::micros(sequencer::TIMEOUT))

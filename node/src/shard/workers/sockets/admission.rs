@@ -90,7 +90,8 @@ impl<'a, G: Host> Admission<'a, G> {
             let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);
             if let Some(inherited) = inherited.filter(|positions| !positions.is_empty()) {
                 session.positions = inherited;
-                // Schedule a checkpoint, which drops the inherited positions from the token once no replay needs them.
+                // The token now has the room offsets of the client's previous session. Schedule a checkpoint to drop
+                // them once no replay can need them.
                 self.gateway.schedule_checkpoint(self.now + INHERITED_FOR, socket);
             }
             let mut tracker = Tracker::new(self.gateway, self.now);

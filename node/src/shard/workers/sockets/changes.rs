@@ -1,4 +1,4 @@
-//! Applies joins and leaves to a socket's memberships, and reports to its worker those that others have requested.
+//! Applies joins and leaves to a socket's rooms, and notifies the socket's worker of those that it did not request.
 //!
 //! Invariant: once a worker and the node have read each other's frames, both list the same rooms for a socket.
 
@@ -113,8 +113,8 @@ impl<'a, G: Host> Changes<'a, G> {
         membership.set(self.socket, &room, before, after);
     }
 
-    /// Reports joins or leaves to the socket's worker. Omits those that changed nothing, so that they do not undo an
-    /// opposite change that the worker has just sent.
+    /// Notifies the socket's worker of joins or leaves. Those that changed nothing on the node are omitted, because
+    /// they could undo an opposite change that the worker has just made.
     fn report(&mut self, mut report: Vec<Reported>) {
         report.retain(|it| it.before.after(it.step) != it.before);
         self.gateway.workers_mut().connections.notify_rooms(self.socket, report);
@@ -123,12 +123,12 @@ impl<'a, G: Host> Changes<'a, G> {
 
 /// The connections that a bulk join, leave or disconnect applies to.
 pub(crate) struct Selection {
-    /// The selected connections. In a join or leave, the issuing worker's view of the rooms decides for its own
-    /// sockets.
+    /// The selected connections. For a join or leave, the issuing worker's own sockets are selected by their rooms as
+    /// that worker knows them, which can lag behind this node's tables.
     pub(crate) selected: Keys,
-    /// The issuing worker's own connections that have an unconfirmed `JOINED` or `LEFT` frame, and that the node's view
-    /// of the rooms selects. A worker on another machine can learn of such a change before it reads the frame, so the
-    /// node applies the operation to these connections as if another worker had issued it.
+    /// The issuing worker's own connections that this node's tables select, while a `JOINED` or `LEFT` frame for them
+    /// is still unconfirmed. The operation is applied to them as if another worker had issued it, because a remote
+    /// worker may have learned of that join or leave by another path.
     pub(crate) crossed: Vec<ConnKey>,
 }
 

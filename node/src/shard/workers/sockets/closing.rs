@@ -77,8 +77,8 @@ pub(crate) fn handle_parked(gateway: &mut impl Host, key: ConnKey, namespace: &s
     }
 }
 
-/// Whether a worker has all of the connection's sockets, and is not releasing them for a move. In a move, the new
-/// worker has a socket once it has sent `ADMIT`.
+/// Whether all of the connection's sockets currently exist in its worker. That is false during a move between workers,
+/// from when the old one starts to release them until the new one has accepted them all.
 fn has_worker(gateway: &impl Host, key: ConnKey) -> bool {
     let connections = &gateway.workers().connections;
     connections.moves().phase(key) != Some(Phase::Releasing)

@@ -68,8 +68,8 @@ impl<'a, G: Host> Membership<'a, G> {
         Membership { gateway, now }
     }
 
-    /// The socket's membership in `room` before and after a join or leave by its own worker. The `JOINED` and `LEFT`
-    /// frames that the worker has not confirmed count as later changes.
+    /// Returns the socket's membership in `room` before and after a join or leave by its own worker. Changes of which
+    /// the worker has not confirmed the notification (`JOINED` or `LEFT`) are ordered after this one.
     pub(super) fn resolve_own(&mut self, socket: &SocketRef, room: &RoomKey, step: Step) -> (Member, Member) {
         let before = member(self.gateway, socket, room);
         let crossed = self.gateway.workers_mut().connections.unseen_mut().precede(socket.key, room, step);
@@ -334,8 +334,8 @@ impl<'a, G: Host> Membership<'a, G> {
         join.link.send_error(join.request, why.code.as_str(), &why.message);
     }
 
-    /// Records whether a join with history names its room by number or by string. Returns false if a `LEFT` frame that
-    /// the worker has not read yet undoes the join.
+    /// Prepares a join with history by recording whether it names its room by number (7) or by string ("7"). Returns
+    /// false if the join is cancelled by a leave that the node has applied, but the worker has not seen yet.
     fn admits(&mut self, room: &RoomKey, HistoryJoin { socket, range, .. }: &HistoryJoin) -> bool {
         let (before, after) = self.resolve_own(socket, room, Step { joins: true, kind: range.kind });
         self.replace_mark(socket, room, before, after);

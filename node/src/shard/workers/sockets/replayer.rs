@@ -3,11 +3,11 @@
 //! The socket joins at once, as without a replay. From then on the room's stored events are withheld from it. When its
 //! handlers have finished, the shard reads the room's history, and replays the part that is not withheld.
 //!
-//! Unless the room is known to have stored events, the shard also reads it at the join. If that *probe* finds nothing to
-//! replay, nothing is withheld. The worker's events wait for the probe in their order, as they do for their commit.
+//! Unless the room is known to have stored events, the shard also reads its history at the join. If this early read,
+//! the *probe*, finds nothing to replay, no live event is withheld. Until it returns, the worker's events stay queued.
 //!
 //! Invariants:
-//! - A withheld event holds back its room's later broadcasts, unless they expect acks. Nothing else waits for a replay.
+//! - A room's later broadcasts queue behind a withheld event, unless they expect acks. Nothing else waits for a replay.
 //! - No event from before the join is sent until the socket's handlers have finished.
 //! - A socket that is still in the room receives its withheld events, even if its replay fails or is cancelled.
 
@@ -90,8 +90,8 @@ pub(crate) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Insta
     }
 }
 
-/// Queues a broadcast that is not stored behind the events that are withheld from its recipients until their replay.
-/// Adds those recipients to `skip`.
+/// Keeps a broadcast that is not stored from overtaking the live events that are withheld until a socket's replay.
+/// Queues it behind those events, and adds the sockets' connections to `skip`.
 ///
 /// A socket that awaits the replays of several target rooms receives the broadcast after the last of them.
 pub(crate) fn hold_back(
@@ -118,7 +118,8 @@ pub(crate) fn hold_back(
     }
 }
 
-/// Like `hold_back`, for one connection's copy of a broadcast to the rooms `names`. Returns whether it was queued.
+/// Queues one connection's copy of a broadcast to the rooms `names`, if earlier events of those rooms are being
+/// withheld from it until a replay. Returns whether it was queued.
 pub(crate) fn hold_back_for(
     gateway: &mut impl Host,
     key: ConnKey,
@@ -146,8 +147,8 @@ fn queue(gateway: &mut impl Host, waiting: &[(RoomKey, Vec<ConnKey>)], message: 
     is_queued
 }
 
-/// Logs an explanation if a bulk join is about to add a socket to a room without the room's replay. Workers also use
-/// bulk joins to restore a session's rooms.
+/// Logs a warning if a bulk join is about to add a socket to a room with a replay, because a bulk join sends no old
+/// events. A socket that is already a member, or already awaits the replay, causes no warning.
 pub(crate) fn explain_bulk(gateway: &impl Host, socket: &SocketRef, change: &Change) {
     let (Change::Join(names), settings) = (change, &gateway.env().settings) else { return };
     let lacks_replay = |room: RoomKey| {
@@ -179,9 +180,9 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Decides whether a new member awaits a replay, retained events, or neither. Call this after each join without
-    /// history. `is_newcomer` is set if the shard must first subscribe to the room, in which case the reply to that
-    /// subscription shows whether there is anything to replay.
+    /// Decides whether a socket that has just joined awaits a replay, retained events, or neither. Call this after each
+    /// join that does not request history. `is_newcomer` means that the shard is still subscribing to the room; the
+    /// reply to that subscription then shows whether there is anything to replay.
     pub(crate) fn note_join(&mut self, socket: &SocketRef, is_newcomer: bool) {
         if !self.gateway.workers().waits.has_replays(self.room) {
             return;
@@ -280,8 +281,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Like `withhold`, for a stored message that is delivered from the room's owner instead of a worker's link. Adds
-    /// the members from which it is withheld to `frame.except`.
+    /// Withholds a message from the members that still await their replay, and adds them to `frame.except`. This is the
+    /// variant of `withhold` for a message that arrives from the room's owner instead of a worker's link.
     pub(crate) fn withhold_frame(&mut self, frame: &mut Arc<Frame>) {
         let message = Message { source: unordered_source(frame), ..Message::of_frame(frame) };
         let selects = |gateway: &G, socket: &SocketRef| !gateway.members().is_excluded(socket, &frame.except);
@@ -329,7 +330,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         let mut tracker = Tracker::new(self.gateway, self.now);
         let Some(positions) = tracker.positions(socket) else { return };
         let is_covered = positions.of(room_hash(self.room, at.lineage)) >= at.n;
-        // Set a bookmark for an event of an earlier epoch too, because a token keeps only positions of the present one.
+        // A token drops the offsets of earlier epochs but keeps bookmarks, so bookmark an event of such an epoch.
         if at.lineage != history.lineage || !(is_covered || is_own) {
             shown::set_bookmark(positions, self.room, at);
         }
@@ -338,8 +339,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Sends the members that a stored event excepts a recovery token that covers the event. They are its senders, and
-    /// would otherwise receive it in a replay after reconnecting with a new socket id.
+    /// Sends an updated recovery token to the members that a stored event excludes, usually its sender. Otherwise such
+    /// a client would get the event in a replay after reconnecting, because its new socket id is not excluded.
     pub(crate) fn note_excepted(&mut self, frame: &Frame) {
         for id in frame.exceptions() {
             let Some(socket) = self.gateway.clients().find_socket(id) else { continue };
@@ -360,8 +361,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         self.gateway.env().context.metrics.worker_replays.of(result).inc();
     }
 
-    /// How many of the room's latest events the due replays need: `replay.last`, plus the most that one of them
-    /// withholds.
+    /// How many of the room's latest events must be read for the replays that are due. That is `replay.last` plus the
+    /// largest number of live events withheld from one member, because those are in the history too.
     fn needed(&self) -> usize {
         let withheld = self.gateway.workers().waits.due(self.room, self.now).map(|(_, wait)| wait.withheld().len());
         withheld.max().map_or(0, |most| most + self.gateway.env().settings.config.replay.last)
@@ -410,7 +411,8 @@ impl<'a, G: Host> Replayer<'a, G> {
     fn release(&mut self, socket: &SocketRef, withheld: &[Rc<Withheld>], old: &[&Frame]) {
         let mut unsent = old.iter().rev().peekable();
         for (sent, event) in (1..).zip(withheld) {
-            // Another worker's event from before the join can follow a live one in the room's order.
+            // Interleave old and live events in the room's order: another worker's event from before the join may have
+            // been stored after a live one.
             while let Some(frame) = unsent.next_if(|frame| !event.precedes(frame)) {
                 self.send(socket, Message::of_frame(frame));
             }
@@ -437,9 +439,9 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 }
 
-/// Whether a stored message excepts nothing but socket ids, as when it skips its sender. Ids are recognized here only
-/// by their length, because a restart or a restore can change the key that signs them. Only the node that stored a
-/// worker's message could verify them.
+/// Whether a stored message is meant for the whole room, apart from individual sockets such as its sender. Socket ids
+/// are recognized by their length and not by their signature, because a restart or a restore can change the signing
+/// key. For a worker's message, the node that stored it has already checked the signatures.
 fn is_for_whole_room(frame: &Frame) -> bool {
     let may_be_verified = frame.id.starts_with(PUBLISH_ID_PREFIX) || frame.identity() != frame.origin;
     frame.exceptions().all(|name| may_be_verified && name.len() == SOCKET_ID_CHARS)

@@ -1,11 +1,11 @@
-//! Sends a new member the values of `replay.retain`: the newest event of each name in its room.
+//! Sends a socket that joins a room the room's latest event of each name in `replay.retain`.
 //!
-//! A retained event is delivered like any broadcast, and a copy is stored in the log of its name and room. When the
-//! handlers of a new member have finished, the shard reads those logs, without a subscription.
+//! Such an event is delivered like any broadcast, and a copy is stored in a hidden room for its room and name. When a
+//! new member's handlers have finished, the shard reads those hidden rooms without subscribing to them.
 //!
 //! Invariants:
-//! - No event or operation waits for a value, or for its copy to be stored.
-//! - A value is sent only if no event of its name is known to be on its way to this shard or to the log.
+//! - No other event or operation waits for a retained event to be read or stored.
+//! - A stored event is sent only if no event of its name is known to be in transit to this shard or to the store.
 
 use std::{
     collections::BTreeMap,
@@ -38,8 +38,8 @@ use crate::{
     },
 };
 
-/// How long after this node has received an event of `replay.retain` a read that finds nothing stored is repeated,
-/// because the write may be in transit. After that, the event counts as deleted.
+/// If this node has received a retained event but a read finds nothing stored, the write may still be in transit, so
+/// the read is retried. This long after the event's arrival, the retries stop and the event counts as deleted.
 const FIRST_WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// Records that a new member awaits the room's retained events. Call this after a join that its worker has announced.
@@ -81,8 +81,8 @@ pub(crate) fn handle_tick(gateway: &mut impl Host, now: Instant) {
     read_due(gateway, now);
 }
 
-/// Sends a connection its retained events, each only once even if several rooms have it. An event that the socket has
-/// already received is sent again only if an older one of the same name has just been sent.
+/// Sends a connection its retained events, each only once even if several rooms have it. An event that the socket
+/// already has is repeated only after an older one of the same name, so that the client ends up with the newest.
 fn send(gateway: &mut impl Host, delivery: &Delivery) {
     // For each socket and name: the time of the last event, and whether this call has sent any.
     let mut last = BTreeMap::new();

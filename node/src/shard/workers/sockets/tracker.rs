@@ -185,7 +185,8 @@ impl<'a, G: Host> Tracker<'a, G> {
         if let Some(Position { lineage, .. }) =
             before.filter(|_| self.gateway.env().settings.policy.is_replay_room(&room))
         {
-            // Bookmark each member's position in the earlier epoch, because it is about to be pruned from the token.
+            // Save each member's last offset of the old epoch as a bookmark, because the token is about to drop it. A
+            // replay after a reconnect needs it to omit the events that the client has.
             self.update_members(id, |Session { positions, .. }| {
                 if let Some(n) = positions.at(room_hash(&room, lineage)) {
                     shown::set_bookmark(positions, &room, Position { lineage, n });

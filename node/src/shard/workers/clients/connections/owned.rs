@@ -35,24 +35,25 @@ pub(crate) struct Owned {
     pub(crate) reserved: ThinVec<SocketRef>,
     /// The namespaces in which the connection's socket has left the room of its own socket id.
     pub(crate) outside_own_room: ThinVec<ByteString>,
-    /// What is needed to open the connection at another worker. Present if the connection can outlive its worker, or
-    /// still awaits the CONNECT that selects its worker.
+    /// The data needed to open this connection at another worker. Kept only if the connection can survive its worker's
+    /// exit, or if its worker will be chosen by a CONNECT that has not arrived yet.
     pub(crate) saved: Option<Box<Saved>>,
     pub(crate) route: Option<RouteKey>,
-    /// The routing keys (`workers.route_by`) of the namespaces that this connection has claimed at its worker. The
-    /// worker holds them until the connection leaves.
+    /// When `workers.route_by` routes by namespace: the routing keys of the namespaces that this connection has used.
+    /// Its worker keeps ownership of those keys until the connection leaves.
     pub(crate) claimed: ThinVec<RouteKey>,
     pub(crate) ending: Option<Ending>,
     pub(crate) reconnects: Reconnects,
 }
 
 impl Owned {
-    /// Drops `saved` if it was kept only to route the connection. Call this once the connection has reached its worker.
+    /// Frees the saved handshake data if it was kept only to route the connection to its first worker. Call this once
+    /// the connection has reached that worker.
     pub(crate) fn settle(&mut self) {
         self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
     }
 
-    /// The routing keys (`workers.route_by`) that this connection has claimed at its worker.
+    /// The routing keys (`workers.route_by`) that this connection's worker must own on its behalf.
     pub(crate) fn routes(&self) -> impl Iterator<Item = RouteKey> {
         self.route.filter(|_| self.claimed.is_empty()).into_iter().chain(self.claimed.iter().copied())
     }

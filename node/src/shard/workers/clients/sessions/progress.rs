@@ -65,8 +65,8 @@ impl Received {
         self.workers.iter().filter(|(_, worker)| worker.unlinked_at.is_none()).map(|(source, _)| *source).collect()
     }
 
-    /// Advances this shard's position in each worker's operations past those that were not sent to this shard, because
-    /// they select no socket here.
+    /// Updates how far this shard is in each worker's stream of operations. Operations that were not sent to this
+    /// shard, because they select none of its sockets, count as received.
     pub(crate) fn refresh(&mut self) {
         self.workers.values_mut().for_each(Worker::refresh);
     }

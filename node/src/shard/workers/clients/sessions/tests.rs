@@ -156,7 +156,7 @@ fn a_token_keeps_only_the_positions_of_its_rooms_and_workers() {
 }
 
 #[test]
-fn a_token_keeps_inherited_positions_while_the_client_rejoins_and_a_bookmark_until_its_room_has_a_position() {
+fn pruning_a_token_keeps_what_a_rejoining_client_needs_to_avoid_a_repeated_replay() {
     let (mut session, _, room) = member();
     session.positions = shown::inherit(&at(99 << 32, 1));
     shown::set_bookmark(&mut session.positions, &room.key, mesh::slot::Position { lineage: 9, n: 1 });

@@ -102,8 +102,9 @@ impl<'a> Tracked<'a> {
         }
     }
 
-    /// Drops the positions that belong neither to the session's `rooms`, nor to the `workers`, nor to a checkpoint,
-    /// if there are more than `tolerated`. If `is_returning`, those inherited from the client's previous session stay.
+    /// Shrinks the session's recovery token once it has more than `tolerated` obsolete entries: those that belong to
+    /// none of its `rooms`, `workers` or checkpoints. If the client has just reconnected (`is_returning`), the entries
+    /// copied from its previous session stay.
     pub(crate) fn prune_token(
         &mut self,
         rooms: &[RoomState],

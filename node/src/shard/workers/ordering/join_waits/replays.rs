@@ -27,8 +27,8 @@ use crate::{
 /// How long a live event may be withheld from a new member whose handlers have finished, while its replay is still
 /// being read. `replay.hold` applies instead if it is longer.
 const WITHHELD_MAX: Duration = Duration::from_secs(3);
-/// The longest time after a join for which a worker's events wait for the *probe*: a read that shows whether the room
-/// has anything to replay.
+/// After a join, a worker's events to the room wait at most this long for the history read that shows whether the new
+/// member has anything to replay.
 const PROBE_MAX: Duration = Duration::from_millis(250);
 /// The most memory that a shard may use for joins that await stored events, and for the events kept for them.
 const BYTES_MAX: usize = 64 << 20;
@@ -93,9 +93,10 @@ enum Past {
     /// The first read of the room's history since the join has not returned yet.
     Unknown,
     Some,
-    /// The history had no old events. One from before the join may still be on its way to the room's owner.
+    /// The room's history had no old events when it was read. An event sent before the join may still be stored later.
     None,
-    /// The history had no old events, and the socket has since received a live event, which no replay can precede.
+    /// The room's history had no old events, and the socket has since received a live event. It is therefore too late
+    /// to replay anything in order.
     Overtaken,
 }
 
@@ -105,8 +106,8 @@ pub(crate) struct PendingReplay {
     /// Whether the client has reconnected. If so, the replay omits the events that its previous recovery token covers.
     is_returning: bool,
     withheld: Vec<Rc<Withheld>>,
-    /// Events from before the join that were stored only after the socket had received a live one. Like a replay, they
-    /// are sent when the socket's handlers have finished.
+    /// Events that were sent before the join, but stored only after the socket had received a live event. They are
+    /// delivered out of order, once the socket's handlers have finished.
     late: Vec<Withheld>,
     _charge: Charge,
 }
@@ -159,8 +160,8 @@ impl Wait {
         self.joined().is_some_and(|(_, replay)| replay.past == Past::Unknown) && now < self.began + PROBE_MAX
     }
 
-    /// The result of a pending replay that ends now without reading the history, because it has timed out or has
-    /// nothing to send. `None` if it continues. `hold` is `replay.hold`.
+    /// Decides whether a pending replay ends now without a history read, because it has timed out or has nothing to
+    /// send. Returns its result, or `None` if it keeps waiting. `hold` is the setting `replay.hold`.
     fn replay_result(&self, hold: Duration, now: Instant) -> Option<ReplayResult> {
         let replay = self.replay.as_ref()?;
         let most = if self.due.is_some() { hold.max(WITHHELD_MAX) } else { hold };
@@ -222,8 +223,8 @@ impl JoinWaits {
         waits.filter_map(Wait::joined).map(|(socket, _)| socket)
     }
 
-    /// The members of a room from which an event is withheld until their replay. The room's other broadcasts must not
-    /// overtake that event.
+    /// The connections from which live events of `room` are being withheld until their replay has been sent. Further
+    /// broadcasts to the room must queue behind those events.
     pub(crate) fn held_back(&self, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
         let waits = self.rooms.get(room).filter(|room| room.replays.count > 0).into_iter().flat_map(|room| &room.waits);
         waits.filter(|(_, wait)| wait.joined().is_some_and(|(_, it)| !it.withheld.is_empty())).map(|(key, _)| *key)
@@ -253,8 +254,8 @@ impl JoinWaits {
         }
     }
 
-    /// Takes the connections for which a history read must decide whether they have anything to replay. Each is assumed
-    /// to have old events from now on, unless [`Self::open`] is called for it.
+    /// Takes the new members of `room` that are waiting to learn from a history read whether they have anything to
+    /// replay. Each is then assumed to have old events, unless the caller reports otherwise with [`Self::open`].
     pub(crate) fn take_unprobed(&mut self, room: &RoomKey) -> Vec<ConnKey> {
         let mut keys = Vec::from_iter(self.rooms.get_mut(room).into_iter().flat_map(|it| it.replays.unprobed.drain()));
         keys.retain(|key| {
@@ -271,16 +272,16 @@ impl JoinWaits {
         std::mem::take(&mut replay.withheld)
     }
 
-    /// Whether a history read is about to show if the room's new members have anything to replay. A worker's stored
-    /// event to the room waits for that read, because it may then not have to be withheld.
+    /// Whether a pending history read will show if the room's new members have anything to replay. A worker's next
+    /// stored event waits for that read, because without a replay it need not be withheld from those members.
     pub(crate) fn is_probing(&self, room: &RoomKey, now: Instant) -> bool {
         self.rooms.get(room).is_some_and(|Room { waits, replays, .. }| {
             replays.unprobed.iter().filter_map(|key| waits.get(key)).any(|wait| wait.is_probing(now))
         })
     }
 
-    /// Whether a connection's direct output must wait for a history read. If that read finds nothing to replay, it
-    /// releases withheld events, which the output must not overtake.
+    /// Whether packets sent directly to a connection must wait for a pending history read. If the read finds nothing to
+    /// replay, the live events withheld so far are sent at once, and later packets must not overtake them.
     pub(crate) fn holds_output(&self, key: ConnKey, now: Instant) -> bool {
         let rooms = self.by_connection.get(&key).filter(|_| self.budget.used() > 0);
         let mut waits = rooms.into_iter().flatten().filter_map(|room| self.get(room, key));
@@ -301,8 +302,8 @@ impl JoinWaits {
         true
     }
 
-    /// Removes from `keys` the connections that have nothing to replay, and records that they are about to receive a
-    /// live event.
+    /// Narrows `keys` to the connections from which a live event must be withheld until their replay. The others have
+    /// nothing to replay, and are marked as having received a live event.
     pub(crate) fn pass(&mut self, room: &RoomKey, keys: &mut Vec<ConnKey>) {
         keys.retain(|key| {
             let open = self.replay_mut(room, *key).filter(|replay| replay.has_no_past());
@@ -334,7 +335,8 @@ impl JoinWaits {
         }
     }
 
-    /// Whether an event that one room's replay has released is still withheld from the connection for another room's.
+    /// Whether a live event must still be withheld from a connection. A broadcast to several rooms is sent only after
+    /// the connection's replays of all those rooms.
     pub(crate) fn still_holds_back(&self, key: ConnKey, event: &Rc<Withheld>) -> bool {
         let rooms = self.by_connection.get(&key).filter(|_| event.is_in_several).into_iter().flatten();
         let mut withheld = rooms.filter_map(|room| self.replay(room, key)).flat_map(PendingReplay::withheld);
@@ -431,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_is_due_250_ms_after_the_handlers_and_holds_a_live_event_for_3_s() {
+    fn a_replay_is_due_250_ms_after_the_handlers_and_withholds_a_live_event_for_at_most_3_s() {
         let start = clock::now();
         let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
         assert!(waits.unread(at(4_999)).is_empty() && waits.ended_replays(HOLD, at(4_999)).is_empty());
@@ -444,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_hold_applies_only_while_the_handlers_run() {
+    fn a_short_replay_hold_setting_applies_only_while_the_handlers_run() {
         let start = clock::now();
         let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
         let hold = Duration::from_millis(100);
@@ -455,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn events_wait_for_the_first_read_for_at_most_250_ms_and_a_join_alone_holds_no_output() {
+    fn output_waits_at_most_250_ms_for_the_first_history_read_and_only_behind_a_withheld_event() {
         let start = clock::now();
         let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
         waits.probe(&room, key);
@@ -490,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn withheld_events_count_until_their_wait_ends() {
+    fn withheld_events_count_towards_the_memory_limit_until_their_replay_ends() {
         let ((mut waits, room, key), frames) = (joined(clock::now()), Bytes::from(vec![0; 1 << 20]));
         for _ in 0..64 {
             assert!(!waits.is_full());

@@ -2,9 +2,9 @@
 //! one name in `replay.retain`.
 //!
 //! Invariants:
-//! - A join awaits a name until its socket is sent an event of that name in the room, whether live or stored.
-//! - A join gets only values whose read began after the socket's handlers had finished.
-//! - A connection's joins stop waiting together, so that it receives the values of all its rooms oldest first.
+//! - A join awaits each event name until its socket is sent an event of that name in the room, live or stored.
+//! - A join gets only retained events that were read after the socket's handlers had finished.
+//! - A connection's joins stop waiting together, so that the retained events of all its rooms arrive oldest first.
 
 use std::{
     rc::Rc,
@@ -34,8 +34,8 @@ const READS_MAX: usize = 256;
 pub(crate) type Names = u64;
 
 impl Wait {
-    /// The result with which this join stops waiting for retained events now, or `None` if it keeps waiting.
-    /// `is_complete` is set if the connection lacks no retained event in any of its rooms.
+    /// Decides whether this join stops waiting for retained events now. Returns its result, or `None` if it keeps
+    /// waiting. `is_complete` means that the connection has the retained events of all its rooms.
     fn values_result(&self, is_complete: bool, now: Instant) -> Option<ReplayResult> {
         match (self.lacking?, self.due) {
             (0, _) => (is_complete || self.began + TIMEOUT <= now).then_some(ReplayResult::Sent),
@@ -65,8 +65,8 @@ impl Value {
 #[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) value: Rc<Value>,
-    /// Whether the socket has received this event. It gets the event again if an older one of the same name, from
-    /// another room, is sent later.
+    /// Whether the socket has already received this event. It is then sent again only after an older event of the same
+    /// name from another room, so that the client ends up with the newest.
     pub(crate) is_sent: bool,
     since: Instant,
 }
@@ -207,8 +207,8 @@ impl JoinWaits {
         Rc::new(Value { _charge: Some(self.budget.charge(size_of::<Value>() + value.payload.len())), ..value })
     }
 
-    /// Begins a batch of reads in each room that `may_read` accepts and where a new member is ready for retained
-    /// events. Returns the event names that the caller must read in each room.
+    /// Starts reading the retained events of each room that has a new member ready for them, unless `may_read` rejects
+    /// the room. Returns the event names that the caller must read from the store for each room.
     pub(crate) fn begin_rounds(&mut self, may_read: impl Fn(&RoomKey) -> bool, now: Instant) -> Vec<(RoomKey, Names)> {
         let mut reads = Vec::new();
         for (name, room) in self.rooms.iter_mut().filter(|(name, room)| room.values.may_read(now) && may_read(name)) {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_sent_after_the_handlers_oldest_first_and_never_after_a_live_event_of_their_name() {
+    fn retained_events_are_sent_after_the_handlers_oldest_first_and_never_after_a_live_event_of_their_name() {
         let (mut waits, room, start) = (JoinWaits::default(), RoomKey::new("/", "a"), clock::now());
         let (socket, at) = (Requester::Program.socket_ref(), |ms| start + Duration::from_millis(ms));
         join(&mut waits, &room, &socket, 4, start);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_waits_a_second_for_a_slower_room_and_is_sent_again_after_the_older_value_of_that_room() {
+    fn a_retained_event_waits_a_second_for_a_slower_room_and_is_resent_after_that_rooms_older_event() {
         let (mut waits, socket, start) = (JoinWaits::default(), Requester::Program.socket_ref(), clock::now());
         let [quick, slow] = ["quick", "slow"].map(|name| RoomKey::new("/", name));
         [&quick, &slow].into_iter().for_each(|room| join(&mut waits, room, &socket, 1, start));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_from_before_a_join_does_not_serve_it_and_every_wait_ends() {
+    fn a_join_ignores_a_read_that_began_before_it_and_eventually_times_out() {
         let (mut waits, room, start) = (JoinWaits::default(), RoomKey::new("/", "a"), clock::now());
         let [first, second, slow] = [Requester::Program, Requester::Api, Requester::Bridge].map(Requester::socket_ref);
         join(&mut waits, &room, &first, 1, start);

@@ -1,7 +1,7 @@
 //! Tests that the replay events and retained events which a released version has stored can still be sent.
 //!
-//! Each fixture is the folder of `starling start --replay said` after SIGTERM, one file per line as `path hex`. The
-//! namespace and the room `lobby` each have three events. A fixture never changes.
+//! Each fixture is the data directory that `starling start --replay said` left after SIGTERM, with one file per line as
+//! `path hex`. The namespace and the room `lobby` each have three `said` events. A fixture must never change.
 
 use std::{fs, sync::mpsc};
 
@@ -61,7 +61,7 @@ fn the_events_that_earlier_releases_have_stored_are_replayed() {
 }
 
 #[test]
-fn the_value_that_release_0_7_0_has_retained_is_found_and_still_valid() {
+fn an_event_retained_by_release_0_7_0_is_found_and_still_valid() {
     let (config, (dir, frames)) = (Replay { retain: vec!["score".to_owned()], ..Replay::default() }, open(OF_0_7_0));
     let log = value_log::of(&RoomKey::new("/", "lobby"), "score");
     let value = frames.iter().filter(|frame| frame.room == log).max_by_key(|frame| frame.n).unwrap();
@@ -79,7 +79,7 @@ fn the_value_that_release_0_7_0_has_retained_is_found_and_still_valid() {
 }
 
 #[test]
-fn the_stamps_and_removals_of_stored_values_are_read() {
+fn the_timestamps_and_deletions_of_stored_retained_events_are_read() {
     let (_dir, frames) = open(WITH_STAMPS);
     let [lobby, closed, everyone] = ["lobby", "closed", ""].map(|room| {
         let log = value_log::of(&RoomKey::new("/", room), "score");
