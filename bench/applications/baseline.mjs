@@ -15,14 +15,17 @@ import { failures, Generator } from "./generator.mjs";
 /** The steps of the preset, with further ones in its gaps, as shares of its largest. */
 const SHARES = [1500, 2500, 3500, 5000, 7500, 10_000, 12_500, 15_000, 17_500].map((members) => members / 17_500);
 const P99_MS = 500;
-/** `loadtest` reserves three local ports for a member that upgrades, which exceeds the default range. */
+/**
+ * A wider range of local ports. `loadtest` reserves three for each client that upgrades, and the default range has too
+ * few.
+ */
 const LOCAL_PORTS = "10000 65535";
 
 /** The generator's own delay is part of each latency. It matters if the step might have passed without it. @param {import("./generator.mjs").Step} step */
 const isLate = ({ latency, generator }) => generator.invalid.length > 0 && (latency.deliver.p99_ms - generator.slip.p99_ms < P99_MS || sum(generator.cores) > 0.95);
 
 await isolate();
-// The setting belongs to the private network.
+// This changes only the benchmark's private network namespace, not the host.
 writeFileSync("/proc/sys/net/ipv4/ip_local_port_range", LOCAL_PORTS);
 const { values: { smoke }, positionals: [, side, most] } = parseArgs({ options: { smoke: { type: "boolean" } }, allowPositionals: true });
 await withDeployments([side], async ([deployment]) => {

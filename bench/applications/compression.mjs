@@ -15,7 +15,7 @@ import { smallestServer, withDeployments } from "./deployment.mjs";
 
 const ARRIVALS = 500;
 const MESSAGES = 3;
-/** Above the threshold of the server and of the client, which is 1,024. */
+/** The size of a message. It exceeds the compression threshold of the server and of the client, which is 1,024. */
 const BYTES = 2048;
 const EXCHANGING_AT_ONCE = 20;
 const [SETTLE_MS, WAIT_MS] = [2000, 30_000];

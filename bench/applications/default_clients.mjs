@@ -31,7 +31,7 @@ async function measure(deployment, size) {
   const crowd = new Crowd(deployment.targets[0], size, (index) => [ALL, `team-${Math.floor(index / TEAM)}`]);
   const { members } = crowd;
   const cpuMs = (work) => deployment.measure(work).then(({ total, nginx }) => total - nginx);
-  /** A member of each team with its room. The members take turns. */
+  /** One client of each team, paired with the team's room. Each `turn` selects the team's next client. */
   const senders = (turn) => members.filter((_, index) => index % TEAM === turn % TEAM).map((member) => [member, member.rooms[1]]);
   const toAll = (bytes) => (turn) => crowd.broadcast([[members[turn % size], ALL]], textOf(bytes), size);
   const toEachTeam = async (turn) => {

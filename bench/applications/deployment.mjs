@@ -35,7 +35,7 @@ const DATA = "/dev/shm";
 export const smallestServer = (address) => [process.execPath, pathOf("bench/peers/socketio_peer.mjs"), "--listen", address];
 
 /**
- * All users have one address, so sticky sessions hash the query or the user agent, in which they differ.
+ * The `http` block of nginx. All users have one address, so sticky sessions hash the query or the user agent instead.
  * @param {number} port @param {string} servers @param {import("../../tests/support/service/balancer.mjs").Balancing} balancing
  */
 const http = (port, servers, { routing }) => `

@@ -18,20 +18,23 @@ import { alternate, printTable, ratio, spread } from "./rounds.mjs";
 
 /** The pause of every journey. A hold lasts for its mean, so that each user sends about one message. */
 const [THINK, HOLD] = ['"1s..3s"', "hold 2s"];
-/** nginx hashes this header for sticky sessions. */
+/** A header that differs for each simulated user, because nginx hashes it for sticky sessions. */
 const BROWSER = '{ User-Agent = "Mozilla/5.0 (user {user})" }';
 const IDLE_MS = 2000;
 const WARM_UP = { users: 30, think: '"30ms"', holdsMax: 200 };
 const P99_MS = 100;
 /** The users rise by this factor, from those of the busy load. */
 const GROWTH = 1.25;
-/** `loadtest` reserves up to four local ports for a user that upgrades, and Linux has 28,232 by default. */
+/** The most users of a run: `loadtest` reserves up to four local ports for each, and Linux has 28,232 by default. */
 const USERS_MAX = 6900;
 
 /** Every journey has whole groups with a multiple of ten. @type {(users: number) => number} */
 const inGroups = (users) => 10 * Math.ceil(users / 10);
 
-/** The words for a journey whose users connect like browsers. @param {Application} application */
+/**
+ * The `loadtest` arguments that run an application's journey with users who connect like browsers.
+ * @param {Application} application
+ */
 function journeyOf(application, think = THINK) {
   const file = join(copyOf(application), "journey.toml");
   writeFileSync(file, readFileSync(file, "utf8").replace(THINK, think).replace(/connect = ".*?"/, `$&, headers = ${BROWSER}`));

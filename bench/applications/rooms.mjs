@@ -22,10 +22,10 @@ const LOADS = [
 ];
 /** @type {Load} */
 const IDLE = { title: "No clients", room: 0, perSecond: 0 };
-/** A new cluster checks its slots more often for some seconds. */
+/** How long to wait before measuring, because a new cluster checks its slots more often for some seconds. */
 const SETTLE_MS = 10_000;
 
-/** Has random members send for a slice of time. @param {Side} side @param {Load} load */
+/** Makes random clients broadcast at the load's rate for `SECONDS`. @param {Side} side @param {Load} load */
 function send({ crowd }, { room, perSecond }) {
   if (perSecond === 0) return pause(1000 * SECONDS);
   const { members } = crowd;
@@ -34,7 +34,10 @@ function send({ crowd }, { room, perSecond }) {
   return crowd.broadcastAtRate(senders.map((member) => [member, member.rooms[room]]), TEXT, deliveries, perSecond);
 }
 
-/** The share of a core, and the wake-ups a second, of all servers but nginx. @param {Side} side @param {Load} load */
+/**
+ * Measures the CPU use and the wake-ups per second of all server processes except nginx, under this load.
+ * @param {Side} side @param {Load} load
+ */
 async function measure(side, load) {
   const pids = side.deployment.processes.filter(({ role }) => role !== "nginx").map(({ pid }) => pid);
   const count = () => pids.reduce((sum, pid) => sum + wakeUps(pid), 0);

@@ -29,8 +29,8 @@ async function servesPage(url) {
 }
 
 /**
- * The first clients connect one at a time. A handshake needs several threads, so overlapping ones could block a stock
- * server long before it is full.
+ * Connects `size` clients. The first `THREADS` connect one at a time, because a handshake needs several threads, and
+ * overlapping ones could block a stock server long before it is full.
  * @param {string} url @param {number} size
  */
 async function arrive(url, size) {

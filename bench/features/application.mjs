@@ -20,7 +20,7 @@ const io = new Server(http);
 async function redisStore(url) {
   const [redis, subscriber] = await Promise.all([createClient({ url }).connect(), createClient({ url }).connect()]);
   io.adapter(createAdapter(redis, subscriber));
-  // Python instances would receive and decode each event of the job.
+  // Decode each event of the Python job, as Python servers would, so that the stock side pays that cost too.
   await subscriber.subscribe("socketio", (text) => JSON.parse(text));
   return {
     append: (room, message) => redis.rPush(room, JSON.stringify(["message", message])),

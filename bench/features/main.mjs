@@ -15,7 +15,7 @@ await isolate();
 const { values } = parseArgs({ options: { instances: { type: "string" }, rounds: { type: "string" }, only: { type: "string" } } });
 const [instances, rounds] = [Number(values.instances), Number(values.rounds)];
 const [CALLS, EVENTS, MESSAGE] = [1000, 50, { user: "ann", text: "x".repeat(100) }];
-/** Enough for each instance to own some of them. */
+/** The rooms whose history is read. There are enough of them for each instance to own some. */
 const ROOMS = Array.from({ length: 30 }, (_, number) => `chat:${number}`);
 const cwd = fileURLToPath(new URL(".", import.meta.url));
 

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
  * @typedef {object} Application
  * @property {string} title Its name in the manual's table.
  * @property {string[]} needs What `cargo xtask trial apps` installs: `npm FOLDER`, `python FOLDER` or `chromium`.
- * @property {boolean} [hasLines] Whether it can also be a separate worker, with the documented lines.
+ * @property {boolean} [hasLines] Whether it can also be a separate worker, with the setup code from the manual.
  * @property {(port: number, data: string) => {command: string[], env?: Record<string, string>}} process
  * @property {string} [page] A path that it serves only once it is ready. Without one, any reply shows that.
  * @property {Record<string, string>} [settings] The node's keys that the guide requires for it in the mode `line`, as variables.

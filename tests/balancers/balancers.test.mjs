@@ -1,4 +1,4 @@
-// nginx and HAProxy, as the documentation configures them: every kind of client, nothing lost, nobody cut.
+// nginx and HAProxy, as the documentation configures them, serve every kind of client without a loss or a disconnect.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -12,7 +12,7 @@ import { talk } from "../support/traffic.mjs";
 
 for (const [name, start] of Object.entries(balancers)) {
   describe(`behind ${name}`, () => {
-    test("clients that each make as many requests as there are nodes begin on every node", async (t) => {
+    test("handshakes reach every node, even if each client makes exactly as many requests as there are nodes", async (t) => {
       const nodes = await Promise.all(["a", "b", "c"].map(async (node) => {
         const server = createServer((_, response) => response.end(node)).listen(0, "127.0.0.1");
         t.after(() => server.close().closeAllConnections());

@@ -36,7 +36,7 @@ async function webSocket(t, node, sid) {
   return { socket, exchange };
 }
 
-test("a client that upgrades before its first request moves without a hold", async (t) => {
+test("a session moves to the node of its WebSocket if the client upgrades before its first polling request", async (t) => {
   const [first, second] = cluster.nodes;
   const { exchange } = await webSocket(t, second, await handshake(first, { "user-agent": "python-requests/2.32" }));
   assert.equal(await exchange("2probe"), "3probe");
@@ -45,7 +45,7 @@ test("a client that upgrades before its first request moves without a hold", asy
   assert.deepEqual(await Promise.all(counts), [0, 1]);
 });
 
-test("after a failed upgrade, the first id leads to the moved session from every node", async (t) => {
+test("after a failed upgrade, the original session id reaches the moved session through every node", async (t) => {
   const [first, , third] = cluster.nodes;
   const sid = await handshake(first);
   (await webSocket(t, third, sid)).socket.terminate();
@@ -61,7 +61,7 @@ test("after a failed upgrade, the first id leads to the moved session from every
   for (const node of cluster.nodes) assert.match(await request(node, sid), /Session ID unknown/);
 });
 
-test("a library that waits for its first replies is relayed, and is not held", async (t) => {
+test("a library that awaits polling replies before its upgrade gets them, and its WebSocket is relayed", async (t) => {
   const [first, second, third] = cluster.nodes;
   const library = { "user-agent": "Elephant.io/4.15" };
   const sid = await handshake(first, library);

@@ -280,7 +280,7 @@ finds("needless-event", "an offline during a lag for a socket that has moved", .
 finds("needless-event", "an offline during a lag for a socket that its old worker ends", ...noticesLate, admit(5000, "w2"), disconnect(11_000), offline);
 finds("needless-event", "an offline after a short absence despite a lag", noticesStopAt(12_000), lagsUntil(12_000), disconnect(11_000), offline);
 
-/** The client is admitted again at 12 s, and notices that at 15 s. */
+/** A client recovers: a worker admits it at 12 s, but the clients' process is stalled until 15 s. */
 const returnsUnnoticed = [recover, disconnect(11_000), admit(12_000, "w1"), lag(12_000, 15_000)];
 const signInAt = (...times) => (s) => {
   s.record.presence.signIn = "event";
@@ -300,7 +300,7 @@ test("a plan depends only on its seed, and has every kind of step", () => {
   assert.deepEqual(names(1).sort(), Object.keys(STEPS).sort());
 });
 
-test("a rollout replaces all processes of one part before the next, with traffic after each", () => {
+test("a rollout plan replaces all workers before the nodes, with a traffic step after each replacement", () => {
   const thrice = (name) => Array(3).fill([name, "traffic"]).flat();
   assert.deepEqual(rolloutPlan("upgrade", ["worker", "node"], {}).map(({ name }) => name), [...thrice("upgrade-worker"), ...thrice("upgrade-node")]);
 });

@@ -128,7 +128,7 @@ describe("three processes, one of which stops", () => {
     await until(() => heard.length >= acked, 5_000, () => `${acked} messages, heard ${heard.length}`);
   });
 
-  test("a few clients leave at ten a second, and do not take the whole window", async () => {
+  test("a drain disconnects a few clients at ten a second, and so ends before its window does", async () => {
     const [, , three] = await start({ WINDOW: "60s" });
     const left = partings(await Promise.all(range(0, 24).map(() => connect(three.url, WEBSOCKET))));
     const began = performance.now();

@@ -124,7 +124,10 @@ export class Example {
     return until(holdsWhileServing, WAIT_MS, () => this.#explained(what()));
   }
 
-  /** The end of the output comes first, because the summary of a test run has only the first lines of an error. */
+  /**
+   * Appends the example's output to a failure message. Its last lines come first, because a test summary shows only the
+   * start of an error.
+   */
   #explained(/** @type {string} */ failure) {
     return [failure, ...this.#output.trimEnd().split("\n").slice(-8), "The whole output:", this.#output].join("\n");
   }

@@ -82,7 +82,10 @@ async function startCluster(t, command) {
     return clients;
   }
 
-  /** Waits until each subscriber's copy of a last event has arrived, so that no earlier copy is still under way. */
+  /**
+   * Publishes an `end` event, and waits until each client has `copies` of it, so that no earlier event is still under
+   * way.
+   */
   async function settle(/** @type {{end: unknown[]}[]} */ clients, /** @type {string} */ to, /** @type {string} */ channel, copies = 1) {
     await publish(to, channel, "end", to);
     await until(() => clients.every(({ end }) => end.filter((from) => from === to).length >= copies));
@@ -100,7 +103,7 @@ async function startCluster(t, command) {
 }
 
 describe("the example redis-feed", { concurrency: 2 }, () => {
-  test("each instance delivers each event once and in order, and a late page receives the earlier ones", async (t) => {
+  test("each instance delivers each event once and in order, and a late client receives the earlier ones", async (t) => {
     const { instances, until, publish, connect, settle, run } = await startCluster(t, START);
     const early = await connect("match");
     await run(PUBLISH);
@@ -124,7 +127,7 @@ describe("the example redis-feed", { concurrency: 2 }, () => {
     assert.deepEqual(await page.locator("output, li").allTextContents(), ["1:0", ...comments.map(String)]);
   });
 
-  test("a kept subscriber gives three copies, and one after the README's edit and the change of channel", async (t) => {
+  test("with the application's own subscriber a client gets three copies, and one after the README's migration", async (t) => {
     const { instances, until, publish, connect, settle, run, subscribers } = await startCluster(t, START_SUBSCRIBER);
     await until(async () => (await subscribers("events")) === 3);
     const early = await connect("match");

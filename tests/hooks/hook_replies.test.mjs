@@ -97,7 +97,7 @@ describe("hook replies on two nodes", () => {
 
   test("a client that recovers its session gets a missed broadcast to hundreds of rooms once", async () => {
     mirror();
-    // The hash of the first name begins with the letter that marks a restored message in the mesh.
+    // "r13-0" is an edge case: its hash begins with the letter that, between nodes, marks a restored message.
     const rooms = ["r13-0", ...range(1, 150).map(freshRoom)];
     const [sender, socket] = await Promise.all([0, 1].map(() => connect(world.node.url, { transports: ["websocket"] }, "/recovering")));
     for (const at of [0, 149]) await join(socket, rooms[at]);

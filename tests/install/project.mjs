@@ -25,7 +25,10 @@ export const tarballs = Object.fromEntries(
 /** A folder that has both Rust and Node.js, such as `/usr/bin`, must stay. */
 const isRustFolder = (folder) => existsSync(join(folder, "cargo")) && !existsSync(join(folder, "node"));
 const PATH = process.env.PATH.split(delimiter).filter((folder) => !isRustFolder(folder)).join(delimiter);
-/** npm caches two forms of a package's list of versions. A stale one can lack the version that the other has put in a lockfile. */
+/**
+ * Settings for npm. `prefer_online` is needed because npm caches a package's versions in two forms, and a stale one can
+ * lack the version in a lockfile.
+ */
 const npm = { npm_config_audit: "false", npm_config_update_notifier: "false", npm_config_prefer_online: "true" };
 const env = { ...process.env, ...npm, PACKAGES, PATH };
 

@@ -15,11 +15,13 @@ import { OPEN_ADMIN_PORT, script, Service } from "../support/service/service.mjs
 
 const INSTANCES = 3;
 const RELAYED_MAX = 0.02;
-/** How many users of other instances the removal of an instance may disconnect, as a share of its own users. */
+/**
+ * The most users of other instances that stopping an instance may disconnect, as a share of the stopped one's users.
+ */
 const OTHERS_MAX = 0.05;
-/** nginx needs two descriptors for each client, and many machines allow a process 20,000. */
+/** The clients for each nginx process. It needs two descriptors for each, and many machines allow a process 20,000. */
 const CLIENTS_PER_PROCESS = 5000;
-/** A browser allows about 200 WebSockets. */
+/** The clients that one page load connects. A browser allows only about 200 WebSockets. */
 const CONNECTS_PER_VISIT = 100;
 /** The manual's HAProxy probes this path. */
 const HEALTH_PATH = "/readyz";

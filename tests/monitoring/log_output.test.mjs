@@ -10,7 +10,7 @@ import { until } from "../support/wait.mjs";
 
 const DROPPED = "starling_log_lines_dropped_total";
 
-test("a node whose log is closed recovers from a disk failure and keeps what it accepted", async (t) => {
+test("a node whose stderr is closed recovers from a disk failure and keeps the messages that it accepted", async (t) => {
   const { nodes: [node] } = await clusterFor(t, 1);
   const [room, socket] = [freshRoom(), await connect(node.url)];
   const limit = (bytes) => execFileSync("prlimit", [`--fsize=${bytes}:`, `--pid=${node.pid}`]);

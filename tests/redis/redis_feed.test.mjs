@@ -14,7 +14,7 @@ import { until } from "../support/wait.mjs";
 
 const WAIT_MS = 60_000;
 const PASSWORD = "not-the-default";
-/** This user may use neither `ROLE` nor `SET`. */
+/** The Redis ACL of a user who may use neither `ROLE` nor `SET`. */
 const READER = ["reader", "on", `>${PASSWORD}`, "allchannels", "+@pubsub", "+@connection"];
 const FLAGS = ["--config", saved(`
 auth.anonymous = true
@@ -63,7 +63,7 @@ function elected(nodes) {
 }
 
 for (const [mode, foreign] of [[undefined, 0], ["in", 1]]) {
-  test(`with the mode ${mode}, a feed delivers ${foreign} broadcast(s) of Socket.IO`, async (t) => {
+  test(`in the bridge mode ${mode}, clients get the plain channel's events and ${foreign} Socket.IO broadcast(s) from Redis`, async (t) => {
     const redis = await startRedis(t);
     const { nodes } = await clusterFor(t, 1, { ...reading(redis), STARLING_BRIDGE__REDIS__MODE: mode }, FLAGS);
     const visitor = await visit(nodes[0]);

@@ -236,8 +236,8 @@ async function secondProcess({ node, sent }) {
 }
 
 /**
- * Publishes for a while; answers how often each answer came. What is acked counts as sent. So does the message whose
- * write fails: it gets `timeout` and no position, and must be written when the disk returns.
+ * Publishes for `ms`, and returns how often each reply occurred. Acked messages count as sent. So does the message
+ * whose write fails: it gets `timeout` and no position, but must be written once the disk works again.
  */
 async function publishMeanwhile(socket, sent, ms) {
   const answers = {};

@@ -5,7 +5,7 @@ import { now } from "./clock.mjs";
 import { Network } from "./network.mjs";
 import { namespaceOf } from "./setup.mjs";
 
-/** The client's own default: it polls, and then upgrades. */
+/** The default transports of socket.io-client: it polls, and then upgrades. */
 const DEFAULT = ["polling", "websocket"];
 const TRANSPORTS = [DEFAULT, ["polling"], DEFAULT, ["websocket"], DEFAULT];
 /** The parts of a handshake in which a client can name its user. */

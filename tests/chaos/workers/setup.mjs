@@ -1,4 +1,5 @@
-// What a trial runs: the workers' level, the kind of application, and the versions of nodes and workers.
+// What a trial runs: the workers' `resume` and recovery options, the kind of application, and the versions of nodes and
+// workers.
 
 /**
  * @typedef {object} Setup
@@ -44,7 +45,7 @@ export const namespaceOf = ({ routeBy }, group) => (routeBy === "namespace" && g
 export const offlineAfter = ({ inFlight }) => inFlight + 3000;
 
 /**
- * The options with which a worker runs at the setup's level.
+ * The worker options that this setup selects.
  * @param {Setup} setup
  * @returns {{resume: boolean, recover: boolean, ownRecovery: boolean}}
  */

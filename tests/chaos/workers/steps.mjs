@@ -230,12 +230,12 @@ export function randomPlan(seed, count, setup) {
 }
 
 /**
- * Gives this version to all three processes of each part in turn. A quarter of the clients are offline during each
- * replacement, and the traffic of each mix of versions is checked.
+ * The steps of a rollout of `version`, which replace the three processes of each entry of `parts` one by one. A quarter
+ * of the clients are offline during each replacement, and the traffic of each mix of versions is checked.
  * @param {string} verb @param {("instance" | "node" | "worker")[]} parts @param {import("./setup.mjs").Version} version
  */
 export function rolloutPlan(verb, parts, version) {
-  // A new worker is the last in the list.
+  // A replacement is appended to `workers`, so the first one is always the next to replace.
   const replace = (trial, part, index) => (part === "worker" ? replaceWorker(trial, trial.fleet.workers[0], version) : restartNode(trial, trial.fleet.nodes[index], version));
   return parts.flatMap((part) =>
     [0, 1, 2].flatMap((index) => [

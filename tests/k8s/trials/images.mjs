@@ -15,8 +15,8 @@ import { checkVersions, withUsers } from "./workers.mjs";
 /** How long a broken version runs. It exceeds the 10 s after which an instance serves without its peers. */
 const BROKEN_MS = 20_000;
 /**
- * With fewer users, a pod could stay empty by chance. `ms` covers the minute for which the cluster must be stable, and
- * the rounds of moves.
+ * The balancing trial's users, allowed deviation between pods, and timeout. With fewer users, a pod could stay empty by
+ * chance. `ms` covers the minute for which the cluster must be stable, and then the moves of clients.
  */
 const BALANCED = { users: 150, deviation: 0.2, ms: 240_000 };
 

@@ -13,9 +13,12 @@ import { pause, until } from "../wait.mjs";
  * @property {boolean} [wasDisconnected]
  */
 
-/** One process runs all clients. With more connects under way, it would be much slower than a browser. */
+/**
+ * The most connects under way at once. One process runs all clients, so with more, each would be much slower than a
+ * browser.
+ */
 const CONNECTING_MAX = 30;
-/** Longer than a server waits for an upgrade. */
+/** How long to wait for the upgrades. It exceeds the server's upgrade timeout. */
 const UPGRADE_MS = 15_000;
 const WAIT_MS = 60_000;
 

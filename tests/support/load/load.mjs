@@ -22,7 +22,7 @@ import { User } from "./user.mjs";
 
 /** The room of all users by default. */
 export const LOBBY = "lobby";
-/** The client's own default: it polls, and then upgrades. */
+/** The default transports of socket.io-client: it polls, and then upgrades. */
 export const DEFAULT_TRANSPORTS = ["polling", "websocket"];
 const TRANSPORTS = [DEFAULT_TRANSPORTS, ["polling"], ["websocket"], DEFAULT_TRANSPORTS, DEFAULT_TRANSPORTS, DEFAULT_TRANSPORTS];
 /** How long the last events may take to arrive. */

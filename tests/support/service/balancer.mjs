@@ -8,7 +8,7 @@ import { until } from "../wait.mjs";
 /**
  * @typedef {object} Balancing
  * @property {keyof ROUTING} [routing] By default `any`, or `user` while an upstream needs sticky sessions.
- * @property {number} [processes] Each can hold as many connections as a process may have descriptors.
+ * @property {number} [processes] The number of nginx processes. The descriptor limit caps the connections of each.
  * @property {boolean} [failover] Whether a request that one instance refuses goes to the next. Without it, the client sees each failure.
  * @property {string} [directives] Further directives for the requests to the instances.
  * @property {(servers: string, balancing: Balancing) => string} [http] Replaces the whole `http` block. It receives the instances' `server` lines.

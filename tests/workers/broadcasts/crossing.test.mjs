@@ -44,7 +44,7 @@ describe("a socket's worker and its node agree on its rooms", () => {
   };
   for (const [name, crossing] of Object.entries(CROSSINGS)) test(`after ${name}`, () => cross(...crossing));
 
-  test("and a separate worker's socketsLeave also ends a membership that the node has not reported to it yet", async () => {
+  test("a separate worker's socketsLeave also undoes another worker's join that it has not learned of yet", async () => {
     const socket = await cross([], join("team"), ({ nsp }) => nsp.in("team").socketsLeave("team"));
     assert.ok(!socket.rooms.has("team"));
   });

@@ -20,7 +20,7 @@ describe("a room number and the same number as text", () => {
   const nodes = harness.sharedNodes(1, 'replay.events = ["n"]\nreplay.rooms = ["5"]', undefined, { STARLING_WORKERS__HISTORY: "6" });
   const members = (...lists) => Promise.all(lists.map((rooms) => connect(nodes[0], { auth: { rooms } })));
 
-  test("the HTTP API names both, and lists one room", async () => {
+  test("a room name in the HTTP API addresses both, and a listing shows them as one room", async () => {
     const { io } = await startWorker(nodes, joinsRooms);
     const clients = await members([1], ["1"], [1, "1"], []);
     await post(nodes[0], "join", { room: clients[3].id, rooms: ["1"] });
@@ -40,7 +40,7 @@ describe("a room number and the same number as text", () => {
     assert.deepEqual(clients.map(({ id }) => [...io.sockets.sockets.get(id).rooms].slice(1)), [[], [], ["1"], []]);
   });
 
-  test("they share one history, of which a socket gets the events for its type and those without one", async () => {
+  test("both share one history, from which a socket gets the events for its own room and those of the HTTP API", async () => {
     const worker = await startWorker(nodes);
     await worker.starling.stored(() => toBoth(worker.io, 6));
     await post(nodes[0], "publish", { room: "6", event: "n", args: [0] });
@@ -54,7 +54,7 @@ describe("a room number and the same number as text", () => {
     assert.deepEqual(await news(worker.io, ...clients), [[6, 0, 6], ["6", 0, "6"]]);
   });
 
-  test("a replay has only the events for its type", async () => {
+  test("a replay to a member of one omits the events that were sent to the other", async () => {
     const { io, starling } = await startWorker(nodes, joinsRooms);
     const emitter = new Emitter({ url: nodes[0].admin });
     await starling.stored(() => toBoth(io, 5));
@@ -65,7 +65,7 @@ describe("a room number and the same number as text", () => {
     assert.deepEqual(await news(io, ...clients), [[5, 5], ["5", "5"], [5, "5", 5, "5"]]);
   });
 
-  test("a session recovers the events and the bulk changes for its types", async () => {
+  test("recovery distinguishes them in missed events, and in missed bulk joins, leaves and disconnects", async () => {
     const { io } = await startWorker(nodes, joinsRooms, { recover: true });
     const [ann] = await members([2, "3", 4, "4"]);
     await news(io, ann);
@@ -85,7 +85,7 @@ describe("a room number and the same number as text", () => {
     assert.deepEqual(io.sockets.sockets.get(ann.id).rooms, new Set([ann.id, 2, "3", "4", 8]));
   });
 
-  test("a socket keeps its types when it moves to another worker", async () => {
+  test("a socket's rooms stay numbers or strings when it moves to another worker", async () => {
     const old = await startWorker(nodes, joinsRooms, { resume: true });
     const [ann] = await members([2, "3", 4, "4"]);
     const { io } = await startWorker(nodes, joinsRooms, { resume: true });

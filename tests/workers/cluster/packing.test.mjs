@@ -10,10 +10,10 @@ import { connect, createChat, members } from "./chat.mjs";
 await isolate();
 
 const ROUNDS = 500;
-/** More than the timers of a shard cause, also in the first seconds of a cluster. */
+/** An upper bound on the wake-ups that a shard's timers cause, even in the first seconds of a cluster. */
 const TIMERS_PER_SECOND = 30;
 
-test("a broadcast in a cluster with few clients wakes no further shard", async (t) => {
+test("a broadcast in a cluster with few clients wakes only the first shard of each node", async (t) => {
   const { service, machines } = await createChat(t, 2);
   const env = { STARLING_SERVER__SHARDS: "3" };
   const instances = await Promise.all(machines.map((machine) => service.start(machine, { env }).ready()));

@@ -26,7 +26,7 @@ async function start(t, options) {
   return { near, far, count };
 }
 
-test("queries include a machine that pauses until its links have timed out", async (t) => {
+test("fetchSockets and serverSideEmitWithAck wait for a paused machine, even after its links have timed out", async (t) => {
   const { near, far, count } = await start(t, {});
   await far.pause();
   const early = count();
@@ -42,7 +42,7 @@ test("queries include a machine that pauses until its links have timed out", asy
   }
 });
 
-test("queries go on without a machine whose clients have timed out, and are counted", async (t) => {
+test("queries omit a paused machine once its clients have timed out, and a metric counts them as incomplete", async (t) => {
   const { near, far, count } = await start(t, { pingInterval: 1000, pingTimeout: 5000 });
   // The reply to this query is a sign of life.
   const beforeLastSign = performance.now();

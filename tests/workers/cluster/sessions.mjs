@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Server } from "socket.io";
 
-/** Larger than the bytes per second that a worker copies to a session's backup node. */
+/** A payload that exceeds the bytes per second that a worker copies to a session's backup node. */
 const TICK = "x".repeat(70_000);
 const io = new Server(8080);
 const socketOf = (id) => io.sockets.sockets.get(id);

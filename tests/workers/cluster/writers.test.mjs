@@ -11,7 +11,7 @@ await isolate();
 
 const WRITERS = Number(process.env.WRITERS ?? 20);
 const PAUSE_MS = 300;
-/** Larger than the bytes per second that a worker copies to a session's backup node. */
+/** A payload that exceeds the bytes per second that a worker copies to a session's backup node. */
 const LONG_TEXT = "x".repeat(70_000);
 
 /** Connects a client that sends every `PAUSE_MS`, at a random offset, and collects the numbers that the server confirms. */
@@ -30,7 +30,7 @@ async function write(t, instance, text) {
 }
 
 for (const language of LANGUAGES) {
-  test(`writers recover after a kill and continue their count, except above the limits (${language})`, async (t) => {
+  test(`clients that get direct events recover after their instance is killed, unless they exceed the backup limits (${language})`, async (t) => {
     const { service, machines } = await createChat(t, 3);
     const release = { command: script(language, "writers"), flags: ["--recover"] };
     const [killed, ...others] = await Promise.all(machines.map((machine) => service.start(machine, release).ready()));

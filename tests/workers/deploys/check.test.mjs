@@ -42,7 +42,7 @@ async function check(t, source, words = ["node", "server.js"], variables = {}) {
 }
 
 describe("a check", { concurrency: 4 }, () => {
-  test("names a lost room although the user has noticed no problem", async (t) => {
+  test("reports a room that clients lose in the deploy, although the user has noticed no problem", async (t) => {
     const app = await check(t, chat());
     for (const tab of [await app.tab(), await app.tab()]) await tab.emitWithAck("join", "alerts");
     await app.answer("y");
@@ -76,13 +76,13 @@ describe("a check", { concurrency: 4 }, () => {
     assert.equal(readFileSync(app.output.match(/output goes to (.*)/)[1], "utf8").match(/> started/g).length, 4);
   });
 
-  test("advises a routing key when the user's first answer is no", async (t) => {
+  test("advises route_by if the user reports a problem before the deploy", async (t) => {
     const app = await check(t, chat());
     await app.answer("n");
     await app.ends(4, /FAULT: .*route_by.*--workers 1/);
   });
 
-  test("finds a Python handler that raises after a move, and advises against --resume after a second no", async (t) => {
+  test("finds a Python handler that raises after its socket has moved, and advises against --resume if the user then reports a problem", async (t) => {
     const source = `
 import os, socketio, uvicorn
 sio, names = socketio.AsyncServer(async_mode="asgi"), {}
@@ -131,14 +131,14 @@ uvicorn.run(socketio.ASGIApp(sio), port=int(os.environ["PORT"]))`;
     await broken.ends(1, /no database\n[^]*ended before it served[^]*--workers 1/);
   });
 
-  test("has no verdict for a further Socket.IO server", async (t) => {
+  test("has no verdict for an application with a second Socket.IO server", async (t) => {
     const app = await check(t, chat(`require("socket.io")(http, { path: "/side" });`), ["--adapter", "keep", "--", "node", "server.js"]);
     await app.until(() => /no verdict|y\/n/.test(app.output));
     app.child.stdin.on("error", () => {}).write("y\n");
     await app.ends(1, /no verdict: .*further Socket.IO server at \/side/);
   });
 
-  test("reaches no running instance, whichever setting names it", async (t) => {
+  test("does not touch a running instance, whichever setting names its port or store", async (t) => {
     const real = await Application.create(t);
     real.write("server.js", server().replace(`process.env.PORT, "127.0.0.1"`, `{ port: process.env.PORT, reusePort: true }`));
     await real.start(["--", "node", "server.js"]).serving();

@@ -46,7 +46,7 @@ describe("HTTP requests during a stop", { concurrency: 3 }, () => {
     ["an instance of a cluster", ["--recover", ...NODE], clusterOf],
     ["Uvicorn with a lame duck period", [process.env.WORKER_PYTHON, "server.py"], clusterOf],
   ]) {
-    test(`${name} serves them after its signal, and the port closes with its server`, async (t) => {
+    test(`${name} serves HTTP requests after SIGTERM, until the application closes its server`, async (t) => {
       const app = await Application.create(t);
       app.write("server.js", LAME_DUCK);
       app.write("server.py", UVICORN);

@@ -95,7 +95,7 @@ describe("lingering", { concurrency: 3 }, () => {
     assert.deepEqual(fresh.flatMap(({ seen }) => seen.disconnect), []);
   });
 
-  test("the versions of a plain process do not reach each other's clients, also after a crash", async (t) => {
+  test("without a cluster, a broadcast of the old or new version reaches only its own clients, also after a crash", async (t) => {
     const app = await started(t);
     const old = player(app);
     await move(old);
@@ -116,7 +116,7 @@ describe("lingering", { concurrency: 3 }, () => {
     await reaches(app, old, 2);
   });
 
-  test("a fourth version stops the oldest, a failed reload changes nothing, and a later limit applies to all", async (t) => {
+  test("a fourth lingering version stops the oldest, a failed reload changes nothing, and a new time limit applies to all", async (t) => {
     const app = await started(t, ["--linger", "1h"], BY_GAME);
     const players = [];
     for (const version of [2, 3, 4, 5]) {
@@ -132,7 +132,7 @@ describe("lingering", { concurrency: 3 }, () => {
     await Promise.all(players.map((socket) => reaches(app, socket, 6)));
   });
 
-  test("a restart, a reload without a limit and a stop end all old processes, with their signal", async (t) => {
+  test("a restart, a reload without --linger and a stop each end all lingering processes with SIGTERM", async (t) => {
     const handler = `process.on("SIGTERM", () => process.exit(log("signal")));`;
     const app = await started(t, [], {}, handler);
     const ends = [() => app.deploy("restart"), () => app.deploy("reload"), () => app.stop()];
@@ -146,7 +146,7 @@ describe("lingering", { concurrency: 3 }, () => {
     }
   });
 
-  test("with resume, the clients move only at the end, and a crash of the old process is final", async (t) => {
+  test("with --resume, clients move only when the lingering ends, and a crashed old process is not restarted", async (t) => {
     const app = await started(t, ["--resume", "--workers", "2"]);
     await app.serving(2);
     const players = GAMES.map(() => player(app));
@@ -160,7 +160,7 @@ describe("lingering", { concurrency: 3 }, () => {
     assert.deepEqual([players.flatMap(({ seen }) => seen.disconnect), await lingering(app)], [[], []]);
   });
 
-  test("with namespaces as keys, open ones stay, and an old connection can add another", async (t) => {
+  test("with route_by namespace, namespaces in use stay with the old version, and its connections can open another there", async (t) => {
     const app = await started(t, [], { STARLING_WORKERS__ROUTE_BY: "namespace" });
     const join = (name) => app.client({ autoConnect: false }).io.socket(name).connect();
     const sockets = [join("/open")];
@@ -210,7 +210,7 @@ describe("lingering", { concurrency: 3 }, () => {
     assert.equal(await a.exited, 0, a.output);
   });
 
-  test("a second signal ends an instance's lingering gracefully, and so does the stop of all others", async (t) => {
+  test("a lingering instance stops gracefully at a second signal, or when all other instances stop", async (t) => {
     const apps = await cluster(t, 3, ["--linger", "1h"], {});
     await Promise.all(apps.map((app) => move(player(app))));
     for (const app of apps.slice(0, 2)) {

@@ -54,7 +54,7 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     }
   });
 
-  test("with --recover it also gets its signal first, and its clients recover its last changes", async (t) => {
+  test("with --recover a process gets SIGTERM before its sockets disconnect, and its clients recover its last changes", async (t) => {
     const app = await Application.create(t);
     app.write("server.js", server(`
       io.on("connection", (socket) => {

@@ -38,7 +38,7 @@ async function serving(t, source, flags = []) {
 }
 
 describe("a deploy", { concurrency: true }, () => {
-  test("names the room to which the clients do not return, and logs no name", async (t) => {
+  test("warns of a room that clients do not rejoin, and keeps its name out of the log", async (t) => {
     const app = await serving(t, chat());
     await Promise.all((await users(t, app)).map((user) => user.emitWithAck("join", "alerts")));
     const output = await app.deploy("restart");
@@ -48,7 +48,7 @@ describe("a deploy", { concurrency: true }, () => {
     assert.doesNotMatch(app.output, /alerts/);
   });
 
-  test("has no warning for late joins, an event that never had a handler, or the end of `recover`", async (t) => {
+  test("has no warning for late joins, an event that never had a handler, or a version that turns `recover` off", async (t) => {
     const withRecovery = `require("starling-worker").useStarling(io, { recover: true });`;
     const app = await serving(t, chat(undefined, withRecovery));
     for (const user of await users(t, app)) {
@@ -67,7 +67,7 @@ describe("a deploy", { concurrency: true }, () => {
     assert.match(await app.deploy("reload"), /warning: the event "say" has lost its handler in \d+ of \d+ calls\n/);
   });
 
-  test("names an event that the pages send only when they connect", async (t) => {
+  test("names a failing event that clients send only when they connect", async (t) => {
     const app = await serving(t, chat(`socket.on("say", (ack) => ack?.()).on("login", () => {});`));
     for (const user of await users(t, app)) user.on("connect", () => user.emit("login"));
     const raising = `socket.on("say", () => {}).on("login", () => null.name);`;
@@ -95,7 +95,7 @@ describe("a deploy", { concurrency: true }, () => {
     assert.match(await app.deploy("restart"), /warning: the event "say" raises an exception in \d+ of \d+ calls\n/);
   });
 
-  test("counts the requests whose visitors have left, and not those that have waited", async (t) => {
+  test("counts a request as abandoned if its visitor gives up, but not if it waits for the new process", async (t) => {
     const app = await serving(t, server());
     const gate = `require("fs").writeSync(1, "> loading\\n"); while (!require("fs").existsSync("go")) require("child_process").execSync("sleep 0.1");`;
     app.write("server.js", gate + server());

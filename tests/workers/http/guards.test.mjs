@@ -86,7 +86,7 @@ describe("the guards of the HTTP server", () => {
   });
 
   for (const requireGuards of [false, undefined]) {
-    test(`a redirect ${requireGuards === false ? "is skipped without requireGuards" : "is a refusal"}`, async () => {
+    test(`a middleware's redirect ${requireGuards === false ? "is ignored with requireGuards: false" : "refuses the handshake"}`, async () => {
       const io = guarded((_request, response) => response.writeHead(301, { location: "https://chat.test/" }).end());
       const worker = await startWorker(nodes, who, { io, requireGuards });
       const { status } = await handshake({ redirect: "manual" });
@@ -94,7 +94,7 @@ describe("the guards of the HTTP server", () => {
     });
   }
 
-  test("a check of client certificates ends the start", async () => {
+  test("useStarling fails for a server that requests client certificates, unless requireGuards is false", async () => {
     const create = () => new Server(createSecureServer({ requestCert: true }));
     await assert.rejects(useStarling(create(), { url: nodes[0].admin }), /client certificates/);
     assert.deepEqual(codes(await startWorker(nodes, who, { io: create(), requireGuards: false })), ["guard_skipped"]);

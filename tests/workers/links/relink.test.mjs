@@ -139,7 +139,8 @@ describe("a worker that loses links", () => {
   test("if it is gone, a node takes its last operations from the others, and repeats none if it returns", async () => {
     const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead");
     each([relays[0]], "mute");
-    // This event goes first: after the bulk operations, it would make the node close the client that those change.
+    // Send this event before the bulk joins and leaves. After them, it would make the node close the client whose rooms
+    // they change.
     send(["chat:dead"]);
     await arrived();
     shaky.io.socketsJoin(["later", "left"]);

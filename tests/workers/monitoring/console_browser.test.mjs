@@ -71,7 +71,7 @@ async function assertLegible(page) {
   }
 }
 
-test("it marks the replayed events, and warns only of a name that resembles one of the application", async (context) => {
+test("the console marks replayed events, and warns of a configured name only if it resembles an event that clients get", async (context) => {
   const app = await Application.create(context);
   app.write("server.js", server(`io.on("connection", () => io.emit("chat message", "hello") && io.emit("newScore", 1));`));
   const settings = saved(`store.kind = "memory"\nreplay.events = ["chat message", "${MARKUP}"]\nreplay.retain = ["new_score"]`);
@@ -296,7 +296,7 @@ describe("on three instances", () => {
     assert.deepEqual([...new Set(await headlines(page, "Clients"))].slice(0, 2), [20, 30]);
   });
 
-  test("the last minute has 60 seconds, and a replayed name that was not used in it gets no warning", async (context) => {
+  test("the event table counts exactly 60 seconds, and does not warn of a replayed event that was last sent before them", async (context) => {
     await instances[0].until(() => Date.now() > tickingSince + 62_000);
     const { page } = await visit(context);
     for (let refreshes = 0; refreshes < 3; refreshes++) {

@@ -60,7 +60,7 @@ describe("events by name", () => {
     const rows = await rowsWhen((rows) => Object.keys(handlers).every((name) => count(rows[name]?.handler) === 1));
     for (const name in handlers) assert.ok(rows[name].handler.micros > 250_000, name);
     await eventually(async () => (await nodes[1].metric("starling_worker_blocked_seconds_total", { worker: worker.starling.id })) > 0.2);
-    // The last minute ends at a whole second.
+    // `top` shows the last minute only up to the last whole second, so wait until that includes the event.
     await eventually(async () => (await (await nodes[0].ask("/api/events")).json()).events.some((row) => row.event === "blocks" && row.handler.micros > 0));
     const { stdout } = await promisify(execFile)(starling(), ["top", "--admin", nodes[0].admin]);
     assert.match(stdout, /^blocks +1 +0 +10 +- +- +\d{3,}ms/m);

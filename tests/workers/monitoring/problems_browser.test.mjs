@@ -42,7 +42,7 @@ function readStatus({ code, output }) {
   return { healthy: code === 0, failures: verdict.replace(/^HEALTHY$|^DEGRADED: /, ""), warnings };
 }
 
-/** The same, from the console. */
+/** The failures and the warnings that the console shows. */
 async function readConsole(page) {
   const verdict = await page.locator("#verdict", { hasText: /^(Healthy|Degraded)/ }).textContent();
   const lines = await page.locator("#problems li").allTextContents();
@@ -50,7 +50,7 @@ async function readConsole(page) {
   return { healthy: verdict.startsWith("Healthy"), failures: of("Failure").join("; "), warnings: of("Warning") };
 }
 
-test("status and the console agree on each row of the table, which has every kind", async (t) => {
+test("status and the console report the same for each test case, and the cases cover every kind of problem", async (t) => {
   const app = await Application.create(t);
   app.write("server.js", server());
   await app.start(["node", "server.js"]).serving();
@@ -80,7 +80,7 @@ test("status and the console agree on each row of the table, which has every kin
   }
 });
 
-test("a peer reports a crash loop and a further server, and stays ready", async (t) => {
+test("an instance reports a peer's crash loop and second Socket.IO server, and stays ready", async (t) => {
   const apps = [await Application.create(t), await Application.create(t), await Application.create(t)];
   const [[first, , faulty], mesh] = [apps, ({ port }) => `127.0.0.1:${port + 2}`];
   const cluster = { STARLING_CLUSTER: apps.map(mesh).join(), STARLING_SECRET: randomBytes(32).toString("hex") };
@@ -118,7 +118,7 @@ test("a peer reports a crash loop and a further server, and stays ready", async 
   await page.waitForSelector('#nodes tr:has-text("chat-b") .good:text-is("alive")');
   assert.equal(await page.textContent("#verdict"), "Degraded");
 
-  // The version that serves again has no further server.
+  // The version that now starts has no second Socket.IO server, so that warning must disappear.
   rmSync(join(faulty.folder, "broken"));
   await page.waitForSelector("#verdict >> text=/^Healthy, \\d warning/");
   const kinds = (await problemsOf(first)).map(({ kind }) => kind);

@@ -33,7 +33,7 @@ for (const [ping_ms, silentMs] of [[250, 1500], [1000, 3000]]) {
   });
 }
 
-test("queries include a machine that returns after their default timeout", async (t) => {
+test("queries wait beyond their default timeout for a paused machine, and include it when it resumes", async (t) => {
   const { io, far, early, warnings } = await paused(t);
   const [sockets, replies, acks] = [fetchIds(io), watch(io.serverSideEmitWithAck("call")), fetchAcks(io)];
   await advance(4000);
@@ -44,7 +44,7 @@ test("queries include a machine that returns after their default timeout", async
   assert.doesNotMatch(warnings.join(), /omits/);
 });
 
-test("they resolve without it when its clients have timed out, and are counted and reported", async (t) => {
+test("queries omit a paused machine once its clients have timed out, and that is counted and logged", async (t) => {
   const { io, home, early, warnings } = await paused(t);
   const [sockets, acks] = [fetchIds(io), fetchAcks(io)];
   await advance(41_000);

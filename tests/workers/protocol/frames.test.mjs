@@ -310,7 +310,7 @@ test("a node that links while the worker closes gets STOP, and its broadcasts", 
   assert.deepEqual(node.frames, ["stop", 'broadcast 2["left",1]']);
 });
 
-test("the private id is not in the states that the node stores", async (t) => {
+test("the session state that a node stores does not contain the private session id", async (t) => {
   const { node } = await start(t, { recover: true });
   const pid = "p".repeat(22);
   node.send("open", 1);

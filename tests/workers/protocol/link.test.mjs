@@ -48,7 +48,7 @@ for (const [name, chunk, expected] of [
   ["an event", [data('2/a,["n"]'), data('2/b,["n"]')], "/a event"],
   ["a DISCONNECT", [data("1/a,"), data("1/b,")], "/a client namespace disconnect"],
 ]) {
-  test(`${name} is handled although the next packet of its chunk is out of place`, async (t) => {
+  test(`${name} is handled although the next packet in the same read violates the protocol`, async (t) => {
     const { io, links } = await scripted(t, (kind, _reader, socket) => kind === ACCEPT && socket.write(enter("/a")));
     const seen = [];
     for (const namespace of ["/a", "/b"]) {

@@ -31,7 +31,7 @@ for (const [otherMs, most] of [[0, 3], [8, 18]]) {
   });
 }
 
-test("a probe waits behind queued packets, but the worker links to a new node before it has handled them", async (t) => {
+test("a latency probe waits behind queued client packets, but linking to a new node does not", async (t) => {
   const backlog = await withBacklog(t);
   const [home] = backlog.nodes;
   const replies = () => home.received(KIND.timings).filter((fields) => fields.json().probed).length;

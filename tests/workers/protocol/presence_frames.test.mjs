@@ -74,7 +74,7 @@ test("a query needs a SYNC only after a change", async (t) => {
   const count = { sockets: 0, users: 0, complete: true };
   const script = (kind, r, socket) => kind === COUNT && socket.write(reply(r.u32(), count));
   const { io, starling } = await scripted(t, script);
-  // The backlog sends a SYNC of its own once a second.
+  // Turn off the SYNC that the resend backlog sends once a second, because it would be counted below.
   t.mock.getter(Backlog.prototype, "isConfirmationDue", () => false);
   const { mock } = t.mock.method(Link.prototype, "send");
   const syncs = () => mock.calls.filter((call) => call.arguments[0][4] === SYNC).length;

@@ -178,7 +178,8 @@ async def linked(cluster, sio, **options):
 
     starling = await call(use_starling, sio, cluster.nodes[0].admin, key=WORKER_KEY, **options)
     if not isinstance(sio, socketio.Server | socketio.AsyncServer):
-        # Flask has mounted Socket.IO, so only this call shows that no HTTP server will start.
+        # Flask-SocketIO mounts itself, so the worker expects an HTTP server. Calling `wait` declares that none will
+        # start.
         threading.Thread(target=starling.wait, daemon=True).start()
     try:
         yield starling

@@ -247,7 +247,7 @@ werkzeug.serving.run_simple("127.0.0.1", int(os.environ["PORT"]), app, use_reloa
         ("werkzeug==2.1.2", "python {script}", "it has Werkzeug 2.1.2, and a worker needs 2.2.3"),
     ],
 )
-async def test_old_http_server_is_named(tmp_path, release, command, reason):
+async def test_outdated_http_server_stays_stock_and_the_log_gives_the_reason(tmp_path, release, command, reason):
     (script := tmp_path / "old.py").write_text(OLD_WERKZEUG)
     with instance(tmp_path, f"{pinned(tmp_path / 'old', release)} {command.format(script=script)}") as service:
         await service.prints(f"serves as a stock server, because {reason}")

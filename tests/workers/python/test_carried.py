@@ -162,7 +162,8 @@ def test_a_local_broadcast_goes_only_to_the_one_node_with_clients(mock):
     mock.run().worker.receive(mock.sockets[1], OPENING)
     assert receivers() == [1]
     assert mock.kinds(1, POSITION) == []
-    # The stamp of another sender's removal must reach every link.
+    # Frame 50 reports another sender's bulk operation. The next broadcast must go to every node, because it carries the
+    # ordering information for that operation.
     mock.send(1, frame(50, u32(1), u64(7), u64(1)))
     assert [receivers(), receivers()] == [[1, 2, 3], [1]]
     mock.worker.receive(mock.sockets[1], frame(42, u32(mock.carried[2]), blob(OPENING)))

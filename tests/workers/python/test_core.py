@@ -95,7 +95,7 @@ def test_read_waits_for_earlier_events_but_not_for_later_ones():
     assert len(sent(link, READ)) == 1
 
 
-def test_waiting_read_fails_when_no_link_can_follow_the_last():
+def test_pending_history_read_fails_when_the_last_link_is_gone_and_will_not_be_replaced():
     links, _, link = two_links()
     publish(links)
     reply = links.call_history(READ_CHAT)

@@ -72,7 +72,7 @@ async def test_forked_job_and_child_with_a_private_server_get_no_clients(clients
         first = await visit(clients, site.url, ticket(site.folder))
         os.kill(pid := (await first.call("who", timeout=TIMEOUT))["pid"], signal.SIGUSR1)
         await site.prints("the job has linked")
-        # A process inspects its servers at its next tick.
+        # Wait for the workers' next periodic check of their servers, after which they could wrongly get clients.
         await asyncio.sleep(0.6)
         members = [await visit(clients, site.url, ticket(site.folder)) for _ in range(6)]
         assert {(await member.call("who", timeout=TIMEOUT))["pid"] for member in members} == {pid}

@@ -79,7 +79,7 @@ class Rig:
 
 
 def test_hello_has_every_key_that_a_node_of_0_7_0_reads():
-    """That node treats a missing key as a missing feature, and weakens the guarantees of the whole cluster."""
+    """A 0.7.0 node treats a missing key as a missing feature, and weakens the guarantees of the whole cluster."""
     hello = sent(Rig(recover=True).first, HELLO)[0][1].document()
     features = ("probes", "interest", "tolerant", "replay", "retain", "pongs", "resume", "recover")
     constants = {"revision": 6, "seq": 0, "partial": False, **dict.fromkeys(features, True)}
@@ -112,7 +112,7 @@ def test_carried_link_to_a_node_before_0_7_0_ends():
     assert link.accepted is None and "upgrade all nodes to 0.7.0" in str(link.failure)
 
 
-def test_positions_precede_frames():
+def test_each_operation_is_preceded_by_its_sequence_number_on_every_link():
     rig = Rig()
     (dialing,) = rig.dial()
     rig.sio.emit("event")
@@ -140,7 +140,7 @@ def test_address_of_two_nodes_is_not_dialed(caplog):
     assert "127.0.0.1:7. Set server.admin_listen" in caplog.text
 
 
-def test_address_that_leads_to_another_node(caplog):
+def test_address_that_leads_to_the_wrong_node_gets_no_hello_and_is_reported(caplog):
     rig = Rig()
     misled = rig.link(1)
     assert sent(misled, HELLO) == []

@@ -91,7 +91,7 @@ async def test_a_batch_shares_requests_and_loses_nothing(cluster, urls, clients,
     assert [size > 200_000 for size in sizes] == [False, False, True, False, False]
 
 
-def test_a_batch_raises_its_failure_with_the_number_of_operations(cluster):
+def test_a_failed_batch_raises_an_error_with_the_number_of_affected_operations(cluster):
     emitter = Emitter(cluster.nodes[0].admin)
     with pytest.raises(StarlingError, match="HTTP 401: .*affected: 2"), emitter.batch() as batch:
         batch.emit("n")

@@ -107,7 +107,7 @@ def test_an_idle_process_pauses_once_for_a_tick_and_still_measures_a_handlers_bl
 
 
 @pytest.mark.parametrize(("ping_ms", "ticks"), [(250, 6), (1000, 12)])
-def test_a_node_that_pings_rarely_is_avoided_later(ping_ms, ticks):
+def test_a_node_with_a_longer_ping_interval_takes_longer_to_count_as_silent(ping_ms, ticks):
     links = Links(OPTIONS)
     dialing = Dialing(OPTIONS, links, links.add, print)
     [link] = dialing.new_links()

@@ -17,7 +17,7 @@ def test_a_batch_takes_ten_milliseconds_or_nine_times_as_long_as_the_other_tasks
     assert next_size(16, 0, 0) == 128
 
 
-def test_only_cluster_frames_and_carried_links_overtake_queued_packets() -> None:
+def test_only_membership_updates_and_frames_from_other_nodes_overtake_queued_packets() -> None:
     link = Link(OPTIONS.seeds[0], OPTIONS)
     data = [Data(conn, None, Packet("2[]", ()), 1) for conn in range(4)]
     cluster, carried, closed = Cluster({}), FromOne(1, b""), Closed(0, "transport close")

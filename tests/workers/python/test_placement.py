@@ -1,4 +1,7 @@
-"""One real process for each verdict of the supervisor on a Python server. Its `placement/table.txt` has all cases."""
+"""Whether a Python server becomes a worker, stays a stock server or is refused, with one real process for each.
+
+All cases are in node/src/app/supervisor/placement/table.txt.
+"""
 
 import pytest
 from harness import TIMEOUT, free_ports, until
@@ -36,13 +39,13 @@ uvicorn.run(app, port=int(os.environ["PORT"]))
 """
 
 
-async def test_server_waits_for_socket_io_under_a_flag(clients, tmp_path):
+async def test_with_replay_a_server_that_attaches_socket_io_late_becomes_a_worker(clients, tmp_path):
     with instance(tmp_path, UVICORN, BUILD_AT="/attach", **REPLAY) as site:
         await site.prints(FORWARDS)
         await first_member(clients, site, "/attach")
 
 
-async def test_named_port_waits_beside_another_program(clients, tmp_path):
+async def test_server_on_the_port_flag_becomes_a_worker_late_beside_another_process(clients, tmp_path):
     (port,) = free_ports(1)
     command, flags = f"sleep 600 & {UVICORN.replace('$PORT', str(port))}", f"start --port {port}"
     with instance(tmp_path, command, flags, BUILD_AT="/attach", PORT="", **cluster()) as site:
@@ -62,7 +65,7 @@ async def test_health_server_keeps_its_own_port(clients, tmp_path):
         assert FORWARDS not in site.log()
 
 
-async def test_hidden_mount_is_found_by_a_test_request(tmp_path):
+async def test_cluster_refuses_a_socket_io_mount_that_only_a_test_request_reveals(tmp_path):
     (script := tmp_path / "hidden.py").write_text(HIDDEN)
     health, port = free_ports(2)
     with instance(tmp_path, f"python {script} {health} {port}", PORT="", **cluster()) as service:
@@ -76,13 +79,13 @@ async def test_hidden_mount_is_found_by_a_test_request(tmp_path):
     ["-u STARLING_RUN_SETTINGS", "STARLING_RUN_SETTINGS=own_ports,stock_fallback,auto_link,own_options"],
     ids=["run", "start-of-0.6.0"],
 )
-async def test_supervisor_that_places_no_servers_is_refused(tmp_path, variables, server):
+async def test_worker_refuses_a_supervisor_before_0_7_0(tmp_path, variables, server):
     with instance(tmp_path, f"env {variables} {COMMANDS[server]}", SITE_UNEDITED="1") as service:
         await service.prints("needs `starling start` of 0.7.0 or later")
         assert await until(service.process.poll)
 
 
-async def test_cluster_refuses_a_python_that_ignores_its_path(tmp_path):
+async def test_cluster_refuses_a_python_that_ignores_pythonpath(tmp_path):
     with instance(tmp_path, "exec python -E -m http.server $PORT", **cluster()) as service:
         await until(lambda: service.process.poll() == 1)
         assert "a cluster needs a worker" in service.log() and "runs with -E" in service.log()
@@ -105,7 +108,7 @@ async def test_one_of_two_servers_is_the_worker_if_the_other_has_a_queue(clients
     ("flags", "queues", "outcome"),
     [("start", "news games", "serves as a stock server"), ("start --workers 2", "", "--local-server /news")],
 )
-async def test_two_servers_are_no_worker_otherwise(tmp_path, flags, queues, outcome):
+async def test_neither_of_two_servers_is_the_worker_if_both_or_none_have_a_queue(tmp_path, flags, queues, outcome):
     (script := tmp_path / "two.py").write_text(TWO_SERVERS)
     with instance(tmp_path, f"python {script}", flags, QUEUES=queues) as service:
         await service.prints(outcome)

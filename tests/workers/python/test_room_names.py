@@ -16,7 +16,7 @@ def test_rooms_keep_their_released_names():
     assert [*map(room_name, VALUES)] == [f"python:{value!r}" for value in VALUES]
 
 
-def test_equal_values_have_the_name_of_the_plain_one():
+def test_rooms_that_compare_equal_in_python_get_the_same_name():
     pairs = [(True, 1), (1.0, 1), (HTTPStatus.OK, 200), (Decimal("1.5"), 1.5), ((HTTPMethod.GET, 2.0), ("GET", 2))]
     assert [room_name(value) for value, _ in pairs] == [f"python:{plain!r}" for _, plain in pairs]
 

@@ -56,12 +56,12 @@ async def last_line(service: Instance) -> str:
 
 
 @pytest.mark.parametrize("server", ["uvicorn-workers", "gunicorn-preload"])
-async def test_own_processes_without_a_queue_need_a_flag(tmp_path: Path, server: str) -> None:
+async def test_several_processes_without_a_message_queue_need_the_adapter_flag(tmp_path: Path, server: str) -> None:
     with instance(tmp_path, COMMANDS[server], SITE_UNEDITED="1") as service:
         assert "--adapter keep" in await last_line(service)
 
 
-async def test_successor_of_the_only_child_of_gunicorn_needs_no_flag(clients: Clients, tmp_path: Path) -> None:
+async def test_gunicorn_replacing_its_only_worker_needs_no_adapter_flag(clients: Clients, tmp_path: Path) -> None:
     with instance(tmp_path, f"exec {BOUND} 'service:wsgi()'") as service:
         await service.links()
         first = await (await clients.connect(service.url)).call("pid", timeout=TIMEOUT)
@@ -72,7 +72,7 @@ async def test_successor_of_the_only_child_of_gunicorn_needs_no_flag(clients: Cl
         assert "without an adapter" not in service.log()
 
 
-async def test_manager_without_a_queue_needs_a_flag_beside_peers(tmp_path: Path, bus: str) -> None:
+async def test_custom_manager_without_a_message_queue_is_refused_with_several_workers(tmp_path: Path, bus: str) -> None:
     with instance(tmp_path, bus, "start --workers 2", MANAGER="1") as service:
         assert "Counting has no message queue" in await last_line(service)
 
@@ -85,7 +85,7 @@ async def test_settings_that_only_the_application_loads_are_refused(tmp_path: Pa
         assert "set STARLING_CLUSTER, STARLING_REPLAY__ROOMS in" in await last_line(service)
 
 
-async def test_generations_of_one_process_reach_only_their_clients(clients: Clients, tmp_path: Path, bus: str) -> None:
+async def test_reload_keeps_broadcasts_within_their_own_process(clients: Clients, tmp_path: Path, bus: str) -> None:
     with instance(tmp_path, bus) as service:
         await service.links()
         client = await clients.connect(service.url)

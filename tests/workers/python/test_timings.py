@@ -76,7 +76,7 @@ async def test_short_handlers_that_keep_a_process_busy_saturate_it(cluster, urls
         began, cpu = time.monotonic(), time.process_time()
 
         def least():
-            """With threads the estimate is the CPU time, of which a loaded machine grants less than a whole core."""
+            """The lowest utilization to expect. With threads it is CPU time, which a busy machine limits."""
             share = (time.process_time() - cpu) / (time.monotonic() - began)
             return 0.9 if kind == "asyncio" else max(0.2, 0.9 * share)
 

@@ -27,7 +27,7 @@ COMMANDS = {
 
 
 def flags_for(server: str) -> str:
-    """Several processes without a message queue need `--adapter`."""
+    """The arguments of `starling`. A server with several processes and no message queue needs `--adapter`."""
     return "start --adapter keep" if server in ("uvicorn-workers", "gunicorn-preload") else "start"
 
 
@@ -53,7 +53,8 @@ async def test_site_that_calls_use_starling_restarts(clients: Clients, tmp_path:
         assert "as a stock server" not in site.log()
 
 
-# Requests the private port, which the kernel could assign to any socket while it is free, and runs its arguments.
+# A launcher that tries to bind the application's private port, and then runs its arguments. It imitates the kernel
+# assigning that port to another socket.
 TAKER = """import contextlib, os, socket, sys
 taker = socket.socket()
 taker.set_inheritable(True)

@@ -11,7 +11,7 @@ const { connect, eventually, next, received } = harness;
 describe("a recovery on a node without members of a history room", () => {
   const nodes = harness.sharedNodes(2);
 
-  test("replays a message with a late commit in the room's order", async (t) => {
+  test("replays a message that is committed late in the room's order", async (t) => {
     const options = { recover: true };
     const prompt = await harness.startWorker(nodes, (io) => io.on("connection", (socket) => socket.join("chat:late")), options);
     const connects = t.mock.method(Socket.prototype, "connect");

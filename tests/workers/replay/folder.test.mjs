@@ -45,7 +45,7 @@ test("the history survives forming a cluster and a stop of all instances, outsid
   assert.deepEqual([await late(again), statSync(folderOf(again)).mode & 0o777, readdirSync(service.release.cwd)], [["alone", "together"], 0o700, []]);
 });
 
-test("without a folder of its own, only an application with history is refused", async (t) => {
+test("an instance that cannot get a history folder of its own is refused only if it stores history", async (t) => {
   const service = sharing(t);
   await service.add();
   const unwritable = { XDG_STATE_HOME: saved("") };
@@ -78,7 +78,7 @@ test("a service on another port does not get the events in the folder", async (t
   assert.deepEqual(await late(await service.add(onPort(8001))), ["north"]);
 });
 
-test("another command is refused while the folder of an earlier one has events", async (t) => {
+test("a start with a changed command is refused while the earlier command's history folder has events", async (t) => {
   const service = sharing(t);
   await service.stop(await service.add({ command: [...OTHER_COMMAND, "without events"] }));
   const first = await service.add();
@@ -92,7 +92,7 @@ test("another command is refused while the folder of an earlier one has events",
   assert.deepEqual(await late(await service.add({ command: OTHER_COMMAND, env: { STARLING_STORE__DIR: folderOf(first) } })), ["kept"]);
 });
 
-test("a rollout can change the command, and another cluster is refused its folder", async (t) => {
+test("a rollout can change the command, but another cluster cannot use the history folder", async (t) => {
   const service = serviceOf("node", {}, { test: t });
   const old = await service.addMany(2);
   await service.healthy();
@@ -110,7 +110,7 @@ test("a rollout can change the command, and another cluster is refused its folde
   assert.deepEqual(await late(await start(name).ready()), ["kept"]);
 });
 
-test("an instance with a copied folder draws another number", async (t) => {
+test("an instance with a copy of another's history folder picks a new node number", async (t) => {
   const service = serviceOf("node", { cwd: freshFolder() }, { test: t });
   const [original, copy] = [{ env: { XDG_STATE_HOME: freshFolder() } }, { env: { XDG_STATE_HOME: freshFolder() } }];
   const first = await service.add(original);
@@ -124,7 +124,7 @@ test("an instance with a copied folder draws another number", async (t) => {
   assert.deepEqual(await late(second), ["copied", "later"]);
 });
 
-test("a start without the flag keeps the events, and can erase them", async (t) => {
+test("a start without --replay keeps the stored events, and can erase them", async (t) => {
   const service = sharing(t);
   const first = await service.add();
   await Promise.all([say(first, "kept"), say(first, "secret", "private")]);

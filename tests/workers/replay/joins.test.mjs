@@ -34,7 +34,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await sender.shown(), ["all"]);
     });
 
-    test("a greeting of the connection handler follows the old events, and only the room's later events wait with it", async () => {
+    test("an event that the connection handler sends to the room follows the replay, and delays only the room's later events", async () => {
       await send(text("old", "greeted"));
       const note = (/** @type {string} */ name) => ["emit", name, 1, "greeted", null];
       const page = await Page.open(one, [["join", "greeted"], note("earlier"), text("hello", "greeted"), note("later")]);
@@ -42,7 +42,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual(page.events.slice(0, -1), [["earlier", 1], ["text", "old"], ["text", "hello"], ["later", 1]]);
     });
 
-    test("a withdrawal stays behind its withheld message, but an ack and the events for the socket or another room do not", async () => {
+    test("while a replay delays a room's event, later events for that room wait too, but an ack and other events do not", async () => {
       await send(text("old", "board"));
       const page = await Page.open(one);
       const steps = [["join", "board"], ["join", "aside"], text("slip", "board"), ["emit", "withdrawn", 1, ["board", "other"], null]];
@@ -52,7 +52,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual([atAck, page.events.slice(2, -1)], [[["direct", 1], ["aside", 1]], [["text", "old"], ["text", "slip"], ["withdrawn", 1]]]);
     });
 
-    test("a withdrawal for several rooms arrives once, behind the withheld messages of all", async () => {
+    test("an event for several rooms arrives once, after the events that the replay of any of them has delayed", async () => {
       const rooms = ["left", "right"];
       await send(...rooms.map((room) => text(`old ${room}`, room)));
       const page = await Page.open(one);
@@ -63,7 +63,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual(page.events.slice(0, -1).map(([, value]) => value), ["old left", "slip left", "old right", "slip right", "both"]);
     });
 
-    test("a withdrawal by the connection handler stays behind its message, also after an event for the socket alone", async () => {
+    test("the connection handler's events for a room keep their order after the replay, even with a direct event between them", async () => {
       await send(text("old", "hall"));
       const withdraw = (/** @type {string | string[]} */ to) => ["emit", "withdrawn", [to].flat().length, to, null];
       const page = await Page.open(one, [["join", "hall"], text("slip", "hall"), ["direct", "welcome"], withdraw("hall"), withdraw(["hall", "other"])]);
@@ -72,7 +72,7 @@ for (const language of LANGUAGES) {
     });
 
     for (const kind of ["task", "timer", ...(language === "python" ? ["thread"] : [])]) {
-      test(`a visitor that a ${kind} refuses receives no old event, and an admitted one does`, async () => {
+      test(`a client that a ${kind} removes from the room after its join gets no replay, and one that stays does`, async () => {
         await send(text("secret", kind));
         const [join, check] = [["join", kind], (/** @type {unknown[][]} */ ...steps) => [kind, 800, steps]];
         const refusal = check(["leave", kind], ["join", "exit"], text({ sentinel: kind }, "exit"));
@@ -85,7 +85,7 @@ for (const language of LANGUAGES) {
       });
     }
 
-    test("a task that outlasts its handler by far does not cost the replay", async () => {
+    test("a join gets its replay although its handler has started a long-running task", async () => {
       await send(text("old", "endless"));
       const page = await Page.open(one);
       await page.do(["join", "endless"], ["task", 60_000, []]);
@@ -135,7 +135,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual(reasons, ["is sent to one socket", "is sent to several rooms", "excepts more than its sender"]);
     });
 
-    test("an exception that looks like an id names a room only in Node.js", async () => {
+    test("`except` with a room name that looks like a socket id excludes that room's members only in Node.js", async () => {
       const member = await Page.open(one, [["join", "lookalike"], ["join", "twenty-letters-room2"]]);
       await member.shown("lookalike");
       await send(text("skipped", "lookalike", "twenty-letters-room2"));
@@ -157,7 +157,7 @@ for (const language of LANGUAGES) {
         await page.reconnect(one);
         assert.deepEqual([await page.shown("back"), await page.do(["auth"]), page.socket.recovered], [["old"], auth, false]);
       }
-      // The handlers that begin in the first five seconds count as those that restore the page's rooms.
+      // A join by a handler that begins within five seconds of a reconnect counts as a rejoin, and repeats no event.
       await pause(2500);
       await page.do(["leave", "back"], ["sleep", 2700], ["join", "back"]);
       assert.deepEqual(await page.shown("back"), ["old"]);

@@ -1,5 +1,6 @@
 // `cargo xtask trial replay-memory`: each instance of a service with `--replay` runs in a container with little memory.
-// Neither many rooms nor many events may get a process killed, a page refused or a client disconnected. It needs root.
+// Neither many rooms nor many events may get a process killed, an HTTP request refused or a client disconnected. It
+// needs root.
 
 import { parseArgs } from "node:util";
 import { Container } from "../../support/container.mjs";

@@ -78,7 +78,7 @@ test("an operator lists, erases and restores rooms and whole namespaces, and mem
   assert.deepEqual([await listed(fresh), await late(fresh)], [all, [4]]);
 });
 
-test("in a configured store, an erasure also covers the events that are no longer shown without the flag", async (t) => {
+test("with store.dir, erasing all history also removes the events that a start without --replay does not list", async (t) => {
   const store = freshFolder();
   const service = single(t, { env: { STARLING_STORE__DIR: store } });
   const first = await service.add();

@@ -68,13 +68,13 @@ export class Page {
 }
 
 /**
- * The retained events that a new page receives in a room.
+ * The retained events that a new client receives when it joins a room.
  * @param {import("../../support/service/instance.mjs").Instance} instance @param {string} room
  */
 export async function valuesOf(instance, room) {
   const [page, marker] = [await Page.open(instance), `marker ${++sentinels}`];
   await page.do(["join", room]);
-  // To know that nothing more will arrive, wait for the retained event of another room that the page joins later.
+  // To know that nothing more will arrive, wait for the retained event of another room that the client joins later.
   await page.do(score(marker, marker), ["sleep", 100], ["join", marker]);
   await page.until(async () => page.events.some(([, value]) => value === marker) || (await page.do(["leave", marker], score(marker, marker), ["join", marker]), await pause(1000)));
   return page.events.map(([, value]) => value).filter((value) => value !== marker);

@@ -30,14 +30,14 @@ describe("retained events", { concurrency: true }, () => {
         assert.deepEqual(page.events, [["score", "2:0"], ["clock", 299], ["clock", 299], ["score", "2:1"]]);
       });
 
-      await t.test("a namespace has values too, and a room can have both a replay and values", async () => {
+      await t.test("a namespace retains events too, and a client can get both a replay and retained events", async () => {
         await (await Page.open(one, undefined, { namespace: "/other" })).do(score("all"), text("line"));
         const page = await Page.open(one, undefined, { namespace: "/other" });
         await page.until(() => page.events.length >= 2);
         assert.deepEqual(page.events.toSorted(), [["score", "all"], ["text", "line"]]);
       });
 
-      await t.test("a live event does not wait, and no older value follows it", async () => {
+      await t.test("a live event is not delayed, and no older retained event of that name follows it", async () => {
         await writer.do(clock(1, "live"), ["sleep", 5], score("0:0", "live"));
         const page = await Page.open(one);
         const atAck = await new Promise((resolve) => page.socket.emit("do", [["join", "live"], clock(2, "live")], () => resolve([...page.events])));
@@ -45,14 +45,14 @@ describe("retained events", { concurrency: true }, () => {
         assert.deepEqual([atAck, page.events], [[["clock", 2]], [["clock", 2], ["score", "0:0"]]]);
       });
 
-      await t.test("an event for several rooms, for all but its sender, or a volatile one is the new value", async () => {
+      await t.test("an event is retained even if it is for several rooms, for all but its sender, or volatile", async () => {
         const ways = { several: score("new", ["several", "second"]), others: ["others", "score", "new", "others"], ...(language === "node" && { volatile: ["volatile", "score", "new", "volatile"] }) };
         const rooms = [...Object.keys(ways), "second"];
         await writer.do(...rooms.map((room) => score("old", room)), ...Object.values(ways), score("direct", writer.socket.id));
         assert.deepEqual(await Promise.all(rooms.map((room) => valuesOf(one, room))), rooms.map(() => ["new"]));
       });
 
-      await t.test("any other event of that name removes the value, until the next one", async () => {
+      await t.test("an event that cannot be retained clears the retained event of its name, until the next one", async () => {
         const user = (await Page.open(one)).socket.id;
         const ways = { user: ["emit", "score", "new", "user", user], acks: ["withAck", "score", "new", "acks"], local: ["local", "score", "new", "local"], large: ["large", "large", "score"] };
         const rooms = Object.keys(ways);
@@ -62,7 +62,7 @@ describe("retained events", { concurrency: true }, () => {
         assert.deepEqual(await Promise.all(rooms.map((room) => valuesOf(one, room))), rooms.map(() => ["next"]));
       });
 
-      await t.test("the values of several rooms arrive oldest first, each event once, and a live one stays the last", async () => {
+      await t.test("the retained events of several rooms arrive oldest first and once each, and a newer live event is repeated after them", async () => {
         const rooms = range(8).map((n) => `table ${(n * 5) % 8}`);
         await writer.do(...rooms.map((room, n) => score(n, room)), score("both", ["left", "right"]));
         const joins = [...rooms.toSorted(), "left", "right"].map((room) => ["join", room]);
@@ -74,7 +74,7 @@ describe("retained events", { concurrency: true }, () => {
         assert.deepEqual(other.events.map(([, value]) => value), ["live", "both", "live"]);
       });
 
-      await t.test("a visitor that a slow handler refuses receives no value", async () => {
+      await t.test("a client that a slow handler removes from the room again gets no retained event", async () => {
         await writer.do(score("secret", "closed"), score("public", "open"));
         const page = await Page.open(one);
         await page.do(["join", "closed"], ["sleep", 600], ["leave", "closed"], ["join", "open"]);
@@ -85,10 +85,10 @@ describe("retained events", { concurrency: true }, () => {
     });
   }
 
-  test("a repeated publish with an idempotency key does not bring its value back", async (t) => {
+  test("a repeated publish with an idempotency key does not replace a newer retained event", async (t) => {
     const env = { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001", STARLING_ADMIN__OPEN: "true" };
     const one = await serviceOf("node", { mode: "keep", flags: RETAIN, env }, { test: t }).add();
-    // Simultaneous publishes replace each other before they are stored as the value.
+    // Publish concurrently, so that some events are superseded before they are stored.
     const publish = async (/** @type {number[]} */ numbers) => {
       const call = `fetch("http://127.0.0.1:3001/api/publish", { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ room: "keyed", event: "score", args: [n], id: "key " + n }) })`;
       const { stdout } = await one.machine.run([process.execPath, "-e", `Promise.all([${numbers}].map((n) => ${call})).then((all) => console.log(all.every(({ ok }) => ok)))`]);
@@ -98,7 +98,7 @@ describe("retained events", { concurrency: true }, () => {
     assert.deepEqual(await valuesOf(one, "keyed"), [100]);
   });
 
-  test("values come from the HTTP API too, survive a restart, and are listed, backed up and erased with their room", async (t) => {
+  test("retained events come from the HTTP API too, survive a restart, and are listed, backed up and erased with their room", async (t) => {
     const env = { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001" };
     const service = serviceOf("node", { mode: "keep", flags: RETAIN, cwd: freshFolder(), env }, { test: t });
     const first = await service.add();

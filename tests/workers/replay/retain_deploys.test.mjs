@@ -14,7 +14,7 @@ test("instances in two languages", async (t) => {
   const all = await Promise.all([service.add(), service.add({ command: script("python", beside("server")) })]);
   await service.healthy();
 
-  await t.test("a page that joins during an event ends at the newest value, and never goes back", async () => {
+  await t.test("a client that joins during a series of events ends with the newest, and never gets an older after a newer one", async () => {
     const writers = await Promise.all(all.map((instance) => Page.open(instance)));
     await Promise.all(range(12).map(async (index) => {
       const [room, writer, page] = [`race ${index}`, writers[index % 2], await Page.open(all[(index >> 1) % 2])];
@@ -27,7 +27,7 @@ test("instances in two languages", async (t) => {
     }));
   });
 
-  await t.test("a recovered page receives the retained events that it has missed", async () => {
+  await t.test("a recovered client receives the retained events that it has missed", async () => {
     const [writer, page] = [await Page.open(all[1]), await Page.open(all[0], [["join", "kept"]])];
     await writer.do(score(1, "kept"));
     await page.until(() => page.events.length === 1);
@@ -46,7 +46,7 @@ test("instances in two languages", async (t) => {
   });
 });
 
-test("rolling deploys turn the flag on and off, and no page misses an event or gets a stale value", async (t) => {
+test("rolling deploys turn --retain on and off, and no client misses an event or gets a stale one", async (t) => {
   const service = serviceOf("node", { flags: ["--replay", "score"] }, { test: t });
   await service.addMany(2);
   let sent = 0;

@@ -1,4 +1,4 @@
-// What a page receives under `--replay --recover` when it reconnects and gets a new session.
+// What a client receives under `--replay --recover` when it reconnects and gets a new session.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -12,20 +12,23 @@ await isolate();
 
 const flags = [...REPLAY, "--recover"];
 
-/** A page whose credentials change at each connect, so that it never recovers. @param {import("../../support/service/instance.mjs").Instance} instance @param {unknown[][]} steps */
+/**
+ * Opens a client whose credentials change at each connect, so that it never recovers.
+ * @param {import("../../support/service/instance.mjs").Instance} instance @param {unknown[][]} steps
+ */
 function phone(instance, steps) {
   let issued = 0;
   return Page.open(instance, undefined, { auth: (/** @type {(auth: object) => void} */ send) => send({ steps, token: issued++ }) });
 }
 
-describe("reconnecting pages", { concurrency: true }, () => {
+describe("reconnecting clients", { concurrency: true }, () => {
   for (const language of LANGUAGES) {
     test(language, async (t) => {
       const service = serviceOf(language, { mode: "keep", flags }, { test: t });
       const one = await service.add();
       const writer = await Page.open(one);
 
-      await t.test("a new session brings what the page lacks, although another event has replaced its token", async () => {
+      await t.test("a new session replays only the missed events, although an event that is not replayed has changed the client's offset", async () => {
         await writer.do(text(1, "inbox"));
         const page = await phone(one, [["emit", "greeting", 1, null, null], ["join", "inbox"]]);
         await writer.do(text(2, "inbox"));
@@ -37,7 +40,7 @@ describe("reconnecting pages", { concurrency: true }, () => {
         assert.deepEqual([await page.shown("inbox"), page.socket.recovered], [[1, 2, 3, 4], false]);
       });
 
-      await t.test("a page that connects again for another room gets that room's whole replay", async () => {
+      await t.test("a client that connects again for another room gets that room's whole replay", async () => {
         await writer.do(text("red", "red"), text("blue", "blue"));
         const page = await Page.open(one);
         for (const room of ["red", "blue"]) {
@@ -49,7 +52,7 @@ describe("reconnecting pages", { concurrency: true }, () => {
         assert.deepEqual(await page.shown("blue"), ["red", "blue"]);
       });
 
-      await t.test("a page does not receive its own events under its new id, also those from before its replay", async () => {
+      await t.test("a client with a new socket id gets no replay of its own broadcasts to others, even those sent before its first replay", async () => {
         await writer.do(text("old", "chat"));
         const page = await phone(one, []);
         const tokens = () => page.events.filter(([name]) => name === "starling:token").length;
@@ -74,7 +77,7 @@ describe("reconnecting pages", { concurrency: true }, () => {
     });
   }
 
-  test("a page keeps its place in a quiet room through a crash, and after its token has been pruned", async (t) => {
+  test("a client gets each event of a quiet room once, also after a crash and after old positions are pruned from its offset", async (t) => {
     const service = serviceOf("node", { mode: "keep", flags, cwd: freshFolder() }, { test: t });
     const first = await service.add();
     await (await Page.open(first)).do(text("before", "quiet"));

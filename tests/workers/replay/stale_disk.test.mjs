@@ -38,7 +38,7 @@ async function staleAlone(t) {
   return { service, stale, survivor };
 }
 
-test("it stores new events, and shows the old ones only after the instance that ran longer has rejoined", async (t) => {
+test("an instance that may have missed an erasure stores new events, but hides its old ones until the instance that ran longer rejoins", async (t) => {
   const { service, stale, survivor } = await staleAlone(t);
   await say(stale, "new");
   assert.deepEqual(await late(stale), ROOMS.map(() => ["new"]));
@@ -57,7 +57,7 @@ test("it stores new events, and shows the old ones only after the instance that 
   }
 });
 
-test("it withholds them after a further restart, also without a cluster, until an operator bootstraps it", async (t) => {
+test("such an instance hides its old events after another restart, also without a cluster, until `starling bootstrap`", async (t) => {
   const { service, stale } = await staleAlone(t);
   const alone = await service.restart(stale, { mode: "keep" });
   assert.deepEqual(await late(alone), ROOMS.map(() => []));

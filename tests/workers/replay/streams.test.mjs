@@ -8,7 +8,11 @@ import { Page, range, serviceOf, text } from "./pages.mjs";
 
 await isolate();
 
-/** The handler runs longer than the test, so no event that waits for it can arrive. @param {string} room */
+/**
+ * The steps of a handler that joins a room, streams to it, and then outlasts the test. An event that is delayed until
+ * the handler ends therefore never arrives.
+ * @param {string} room
+ */
 const stream = (room) => [["join", room], ...range(5).map((n) => text(n, room)), ["emit", "finished", 1, room, null], ["sleep", 60_000]];
 const STREAMED = [...range(5).map((n) => ["text", n]), ["finished", 1]];
 

@@ -1,4 +1,4 @@
-// The values of `--retain` while the owners of their logs cannot be reached.
+// The retained events of `--retain` while the nodes that store them cannot be reached.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -9,12 +9,15 @@ import { Page, range, REPLAY, RETAIN, score, serviceOf, text } from "./pages.mjs
 
 await isolate();
 
-/** Enough rooms that every instance owns some of their logs. @param {string} stem */
+/** Room names, enough of them that every instance stores the retained events of some. @param {string} stem */
 const roomsOf = (stem, count = 24) => range(count).map((n) => `${stem} ${n}`);
 const joining = (/** @type {string[]} */ rooms) => rooms.map((room) => ["join", room]);
 const scoring = (/** @type {string[]} */ rooms, /** @type {string} */ value) => rooms.map((room) => score(value, room));
 
-/** The values that a new page has when it has `count` of them. @param {import("../../support/service/instance.mjs").Instance} instance @param {string[]} rooms */
+/**
+ * Joins these rooms with a new client, waits for at least `count` retained events, and returns their payloads.
+ * @param {import("../../support/service/instance.mjs").Instance} instance @param {string[]} rooms
+ */
 async function valuesIn(instance, rooms, count = rooms.length) {
   const page = await Page.open(instance, joining(rooms));
   await page.until(() => page.events.length >= count);
@@ -28,7 +31,7 @@ for (const language of LANGUAGES) {
     const [first, second, third] = await service.addMany(3);
     await service.healthy();
 
-    await t.test("an older value that reaches its owner late does not replace the newer one", async () => {
+    await t.test("an older retained event that reaches its storing node late does not replace the newer one", async () => {
       const rooms = roomsOf("lot");
       const [seller, bidder] = [await Page.open(first), await Page.open(second, joining(rooms))];
       await third.machine.cutFrom(first.machine);
@@ -42,8 +45,9 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await valuesIn(first, rooms), rooms.map(() => "raised"));
     });
 
-    // The stored text arrives when the pause has ended or has been noticed, and no value is stored before that.
-    await t.test("more values than a link may have in flight do not hold up their process while the peers are paused", async () => {
+    // The `text` event arrives only when the peers resume or their pause is detected. No retained event is stored
+    // before that, so an ack without it shows that the handler did not wait for them.
+    await t.test("more retained events than a link may have in flight do not block their process while the peers are paused", async () => {
       const [rooms, writer, member] = [roomsOf("game", 600), await Page.open(first), await Page.open(first, [["join", "chat"]])];
       await member.shown("chat");
       await Promise.all([second.pause(), third.pause()]);
@@ -54,7 +58,7 @@ for (const language of LANGUAGES) {
       assert.deepEqual([atAck, await valuesIn(second, rooms.slice(-24))], [[], range(24).map(() => "new")]);
     });
 
-    await t.test("a value does not outlive a newer event that was lost with its instance", async () => {
+    await t.test("a retained event is dropped if a newer one was delivered but lost with its instance", async () => {
       const rooms = roomsOf("match");
       const [writer, member] = [await Page.open(first), await Page.open(second, joining(rooms))];
       await writer.do(...scoring(rooms, "old"));

@@ -113,7 +113,7 @@ describe("resume", () => {
     const old = await harness.startProcess(nodes, "old", { resume: true });
     const ann = await connect(nodes[0]);
     await ann.emitWithAck("keep", "news", { room: "news" });
-    // The first ack was sent before its handler had ended.
+    // The `keep` handler acks before it ends, so only a second round trip proves that it has ended.
     await ann.emitWithAck("worker");
     old.kill("SIGKILL");
     await eventually(async () => (await held()) === 1);

@@ -9,9 +9,9 @@ import { startReplicas, Users } from "./replicas.mjs";
 
 await isolate();
 
-/** With it, a backlog counts after a few seconds. */
+/** A short ping timeout, so that a backlog exceeds it, and makes clients move, after a few seconds. */
 const IMPATIENT = { PING_TIMEOUT_MS: "3000" };
-/** Ten users who each send this much work a second need 1.5 processes. */
+/** The handler time of each event in a heavy load. At one event a second, ten users need 1.5 processes. */
 const HEAVY = { ms: 150 };
 
 /** @param {Users} users @param {number} replicas how many must have users */
@@ -26,7 +26,7 @@ const traceOf = async (instance) => (await instance.command(["trace"])).stdout;
 
 for (const language of LANGUAGES) {
   describe(language, { concurrency: 3 }, () => {
-    test("by default a growing backlog moves only its own clients, and only to a replica without one", async (t) => {
+    test("by default a growing backlog moves only the overloaded replica's clients, and only if another replica has none", async (t) => {
       const service = await startReplicas(language, 1, { test: t, env: IMPATIENT });
       const [[first], users] = [service.instances, new Users(service)];
       await users.fill(10);
@@ -44,7 +44,7 @@ for (const language of LANGUAGES) {
       assert.ok(bystander.connected && users.spread[0] < 10, `${users.spread}`);
     });
 
-    test("one long computation moves nobody, and neither does a backlog with the setting `never`", async (t) => {
+    test("one long computation moves no client, and neither does a backlog with cluster.balance = never", async (t) => {
       const service = await startReplicas(language, 1, { test: t, env: IMPATIENT, flags: ["--balance"] });
       await service.add({ flags: [], env: { STARLING_CLUSTER__BALANCE: "never" } });
       await service.add();
@@ -103,7 +103,7 @@ describe("in either language", { concurrency: 3 }, () => {
     assert.match(await traceOf(first), /packets wait more than a second/);
   });
 
-  test("by default a replica that gets all moved clients passes on the newest when it falls behind", async (t) => {
+  test("by default a replica that is overloaded by moved clients moves its newest clients on", async (t) => {
     const service = await startReplicas("node", 3, { test: t, env: IMPATIENT });
     const [[first, crowded, empty], users] = [service.instances, new Users(service)];
     await service.switchTo([first]);
@@ -119,7 +119,7 @@ describe("in either language", { concurrency: 3 }, () => {
     assert.ok(resident.connected);
   });
 
-  test("behind a balancer that sends all clients back, it gives up and reports that", async (t) => {
+  test("behind a balancer that sends all moved clients back, the replica stops moving them and reports that", async (t) => {
     const service = await startReplicas("node", 1, { test: t, flags: ["--balance"] });
     const [[first], users] = [service.instances, new Users(service)];
     await users.fill(40);
@@ -132,7 +132,7 @@ describe("in either language", { concurrency: 3 }, () => {
     assert.ok(disconnects <= 40 && users.total("disconnects") === disconnects, `${disconnects}`);
   });
 
-  test("connections with a key of route_by stay", async (t) => {
+  test("connections that have a route_by key are not moved", async (t) => {
     // The usual check of readiness would leave a session without a key.
     const service = await startReplicas("node", 1, { test: t, flags: ["--balance"], readyPath: "/", env: { STARLING_WORKERS__ROUTE_BY: "query:user" } });
     const [[first], users] = [service.instances, new Users(service)];

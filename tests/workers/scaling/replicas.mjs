@@ -8,7 +8,7 @@ import { until } from "../../support/wait.mjs";
 
 /** @typedef {import("../../support/service/release.mjs").Release} Release */
 
-/** One process can serve 31 users who each send `work` once a second. */
+/** The default handler time of `work`. One process can then serve 31 users who each send it once a second. */
 export const WORK_MS = 32;
 
 /**
@@ -62,7 +62,10 @@ export class User {
     return hasWebSocket(this.socket) && this.replica !== undefined;
   }
 
-  /** The time of its last ack, or the age of its oldest event without one. It is infinite without a connection. */
+  /**
+   * The latency of the user's last ack, or the age of its oldest unacked event if that is greater. Infinite while
+   * disconnected.
+   */
   get waitMs() {
     return this.socket.connected ? Math.max(this.#lastAckMs, performance.now() - (this.#pending[0] ?? Infinity)) : Infinity;
   }
@@ -86,7 +89,7 @@ export class Users {
   #timers = [];
   #service;
 
-  /** They leave when the service closes. @param {Service} service */
+  /** Creates an empty group of users, who disconnect when the service closes. @param {Service} service */
   constructor(service) {
     this.#service = service;
     service.defer(() => {
@@ -135,7 +138,7 @@ export class Users {
     return this.all.filter((user) => user.waitMs < ms).length / this.all.length;
   }
 
-  /** The median time of the acks at the replica where that is longest. */
+  /** The highest of the replicas' median ack latencies. */
   get slowestMedianMs() {
     const waits = this.#service.instances.map(({ machine }) => this.at(machine.name).map((user) => user.waitMs));
     return Math.max(...waits.map((each) => each.toSorted((one, other) => one - other)[each.length >> 1] ?? 0));

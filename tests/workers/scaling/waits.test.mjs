@@ -1,4 +1,4 @@
-// The node measures how long packets wait for a process, and that process still serves pages.
+// The node measures how long packets are queued for an overloaded process, which still serves HTTP requests.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -10,11 +10,11 @@ import { startReplicas, Users } from "./replicas.mjs";
 await isolate();
 
 for (const [language, SERVER] of [["node", "http"], ["python", "asgi"], ["python", "gevent"]]) {
-  test(`${language} on ${SERVER}: a backlog is reported with its event, and a page overtakes it`, async (t) => {
+  test(`${language} on ${SERVER}: a backlog is reported with the event that causes it, and an HTTP request overtakes it`, async (t) => {
     const service = await startReplicas(language, 1, { test: t, env: { SERVER } });
     const [[instance], users] = [service.instances, new Users(service)];
     await users.fill(20);
-    // Three times the capacity.
+    // These users need three times the capacity of the process.
     users.keepBusy({ ms: 150 });
     const isSlow = async () => Number(/^starling_worker_wait_seconds{.*event="work"} (.+)$/m.exec(await instance.metrics())?.[1]) > 3;
     await until(isSlow, WAIT_MS, () => "the gauge to exceed 3 s");

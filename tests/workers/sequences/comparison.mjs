@@ -15,8 +15,8 @@ import { generate } from "./steps.mjs";
 
 const LOG_WAIT_MS = 10_000;
 /**
- * python-engineio leaves some generated sessions open without a reply. A short wait is safe: at worst, the node is
- * compared with fewer replies.
+ * How long to wait for the stock server's replies, because python-engineio leaves some generated sessions open without
+ * one. A short time is safe: at worst, the node is compared with fewer replies.
  */
 const STOCK_WAIT_MS = 1_000;
 const notes = (log, namespace) => log.filter((entry) => entry.startsWith(`${namespace} note`));

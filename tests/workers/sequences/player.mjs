@@ -7,7 +7,7 @@ import { WebSocket } from "ws";
 /** @typedef {import("./steps.mjs").Packet} Packet */
 
 const WAIT_MS = 30_000;
-/** After a failed upgrade, python-engineio may reply to every poll with a noop. */
+/** How many noops count as failed polling. After a failed upgrade, python-engineio may reply to every poll with one. */
 const NOOPS_MAX = 20;
 const LAST_REPLY = "40/last,";
 

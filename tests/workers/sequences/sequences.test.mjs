@@ -11,7 +11,7 @@ const SEQUENCES = 100;
 const [POLLING, WEBSOCKET, CONFIRM] = [["openWithPolling"], ["openWithWebSocket"], ["confirm"]];
 const NOTE = '42["note",1]';
 
-/** Orders that the generator finds only now and then. */
+/** Packet sequences that both servers must accept. They are listed because the generator rarely produces them. */
 const ACCEPTED = {
   node: {
     "an upgrade without a probe": [POLLING, ["send", "40"], ["openCandidate"], ["upgrade"], ["send", NOTE]],
@@ -27,7 +27,7 @@ const ACCEPTED = {
   },
 };
 
-/** Each name is a row in docs/reference/clients.md. */
+/** Sequences that a stock server accepts but the node refuses. Each name is a row in docs/reference/clients.md. */
 const REFUSED = {
   node: { "Packets after a close packet on a WebSocket": [WEBSOCKET, ["send", "1"]] },
   python: {
@@ -56,7 +56,7 @@ for (const language of LANGUAGES) {
       });
     }
 
-    test("refuses the documented orders", async () => {
+    test("refuses the sequences that the manual lists as differences from a stock server", async () => {
       const page = readFileSync(new URL("../../../docs/reference/clients.md", import.meta.url), "utf8");
       for (const [name, steps] of Object.entries(REFUSED[language])) {
         assert.deepEqual(await comparison.refusers([...steps, CONFIRM]), ["node"], name);

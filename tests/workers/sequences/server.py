@@ -1,4 +1,4 @@
-"""The twin of server.mjs."""
+"""The Python version of server.mjs."""
 
 import json
 import os

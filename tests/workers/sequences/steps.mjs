@@ -5,7 +5,7 @@
 /** @typedef {[action: keyof import("./player.mjs").Player, ...packets: Packet[]]} Step */
 
 const NAMESPACES = ["/", "/a"];
-/** No sequence leaves this namespace, so an event for it is valid whenever its POST ends. */
+/** A namespace that no sequence disconnects from, so an event for it is valid however late its POST ends. */
 const KEPT = "/kept";
 /** Engine.IO packets that are invalid at the points where a sequence sends them. */
 const MISPLACED = ["3", "3probe", "5", "6", "0", "2", "2probe"];
@@ -118,7 +118,7 @@ class Generator {
 
 /**
  * @param {Random} random
- * @param {boolean} isPython Steps that end a session on the stock server are rare, so that most sequences are long.
+ * @param {boolean} isPython Selects the stock server. Steps that it would refuse are rare, so that most sequences are long.
  * @returns {Step[]}
  */
 export function generate(random, isPython) {

@@ -15,13 +15,17 @@ import { until } from "../../support/wait.mjs";
 
 const ADMIN_PORT = 9000;
 
-/** Waits until a client has `you` from its instance, and a WebSocket. */
+/** Waits until a client has a WebSocket, and the event `you` that describes its session. */
 export async function upgraded(socket) {
   await until(() => socket.you && socket.io.engine.transport.name === "websocket", WAIT_MS, () => "a client to connect and upgrade");
   return socket;
 }
 
-/** `env` is for both instances, and `ofB` for the second. Unless polls are `sticky`, some have already crossed from `a` to `b`. With `tls` the application serves HTTPS. */
+/**
+ * Starts the instances `a` and `b`. `env` is for both, and `ofB` for `b` only. Unless `sticky` is set, it first sends
+ * some polling requests of sessions on `a` to `b`, as a balancer without sticky sessions would. With `tls` the
+ * application serves HTTPS.
+ */
 export async function startPair(test, language, env, { ofB = {}, sticky = false, tls = false } = {}) {
   const shared = freshFolder();
   const service = new Service({

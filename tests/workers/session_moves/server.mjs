@@ -31,7 +31,7 @@ const app = express().use(sessions).use(({ query, session }, response) => {
 });
 const server = TLS ? createSecureServer(JSON.parse(TLS), app) : createServer(app);
 
-/** Makes the first holder of a ticket its user. */
+/** Checks a single-use ticket. Only the first request with it is signed in, with the ticket as its user name. */
 function spendTicket(request) {
   const ticket = request._query.ticket ?? request.headers["x-ticket"];
   if (!ticket) return;
@@ -40,7 +40,7 @@ function spendTicket(request) {
     mkdirSync(join(SHARED, ticket));
     request.user = ticket;
   } catch {
-    // The client is a guest.
+    // The ticket was already used, so the client stays a guest.
   }
 }
 

@@ -1,4 +1,4 @@
-"""The twin of server.mjs, on the HTTP server that `SERVER` names."""
+"""The Python version of server.mjs, on the HTTP server that `SERVER` names."""
 
 import os
 from http.cookies import SimpleCookie

@@ -1,4 +1,5 @@
-// A session moves to the instance that receives its WebSocket, unless the application's guards could notice that.
+// A session moves to the instance that receives its WebSocket, unless the application's handshake checks (guards) could
+// notice that.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -13,7 +14,7 @@ await isolate();
 const headers = (extraHeaders) => ({ extraHeaders });
 const echo = (socket, text) => socket.timeout(WAIT_MS).emitWithAck("echo", text);
 
-/** The properties that `status` names as the reason for relays. */
+/** The request properties that differed between the instances, and that `status` names as the reason for relaying. */
 async function differing(instance) {
   let names;
   const areNamed = async () => (names = /another result for (.*)\. Remedy: .*move_ignored_properties/.exec((await instance.command(["status"])).stdout)?.[1]);
@@ -26,7 +27,7 @@ async function signIn({ url }, user) {
   return (await fetch(`${url}/?user=${user}`)).headers.get("set-cookie").split(";")[0];
 }
 
-test("without guards every session moves, and counts once", async (t) => {
+test("without handshake checks every session moves, and the metrics count it once", async (t) => {
   const { a, open, check, metric, log } = await startPair(t, "node", {});
   const COUNTERS = ["connections_opened_total", "worker_handshakes_total", "connections_closed_total", "disconnects_total"];
   const counters = () => Promise.all(COUNTERS.map(metric));
@@ -79,7 +80,7 @@ test("with middleware a session moves only if both instances find the same user"
   assert.deepEqual(log().filter((line) => !line.startsWith("use")), ["checked one", "checked two"]);
 });
 
-test("a session moves in spite of the properties that the operator has listed, and of no others", async (t) => {
+test("a session moves although the properties in move_ignored_properties differ, but not if others do", async (t) => {
   const { a, check } = await startPair(t, "node", { GUARDS: "memory", STARLING_CLUSTER__MOVE_IGNORED_PROPERTIES: "id,headers.x-log" });
   await check(headers({ "x-log": "1" }), { instance: "b" });
   await check(headers({ "x-log": "1", "x-fault": "b=refuse" }), { instance: "a" }, "identity");
@@ -89,7 +90,7 @@ test("a session moves in spite of the properties that the operator has listed, a
   assert.equal(await differing(a), '"role\\u{1b}\ufffd"');
 });
 
-test("an HTTPS server is no guard, and its sockets keep their TLS members", async (t) => {
+test("a session on an HTTPS server moves, and its socket keeps the TLS properties", async (t) => {
   const { check } = await startPair(t, "node", {}, { tls: true });
   await check({ query: { room: "7" } }, { instance: "b", room: "7", certificate: {} });
 });
@@ -107,7 +108,7 @@ test("a repeated handshake counts against workers.connect_rate", async (t) => {
 });
 
 for (const language of ["node", "python"]) {
-  test(`while only WebSockets cross, a session stays with the instance that may know its user (${language})`, async (t) => {
+  test(`while polls are sticky and only WebSockets reach another instance, a session without a shared store does not move (${language})`, async (t) => {
     const { check, crossPolls } = await startPair(t, language, { SERVER: "asgi" }, { sticky: true });
     for (let n = 0; n < 3; n++) await check({}, { instance: "a" }, "sticky_polls");
     await crossPolls();
@@ -115,13 +116,13 @@ for (const language of ["node", "python"]) {
   });
 }
 
-test("while only WebSockets cross, a session moves only if both instances load it from their store", async (t) => {
+test("while polls are sticky, a session moves only if both instances load its user from their session store", async (t) => {
   const { a, check } = await startPair(t, "node", { GUARDS: "files" }, { sticky: true });
   await check(headers({ cookie: await signIn(a, "ann") }), { instance: "b", user: "ann" });
   await check(headers({ cookie: "connect.sid=unknown" }), { instance: "a" }, "sticky_polls");
 });
 
-test("with sessions in memory no user becomes a guest, also after the opt-in, and the attempts pause", async (t) => {
+test("with in-memory sessions and move_sessions = always, no user becomes a guest, and failed moves pause the attempts", async (t) => {
   const { a, check, log } = await startPair(t, "node", { GUARDS: "memory", STARLING_CLUSTER__MOVE_SESSIONS: "always" });
   await check({ query: { room: "7" } }, { instance: "b", room: "7" });
   await check({ query: { ticket: "one" } }, { instance: "a", user: "one" }, "identity");
@@ -139,7 +140,7 @@ for (const [mode, instance, cause, calls] of [["auto", "a", "allow_request", 1],
   });
 }
 
-test("a listener of the HTTP server is a guard, and a session stays if the other instance has another heartbeat", async (t) => {
+test("a request listener of the HTTP server counts as a handshake check, and differing ping intervals prevent a move", async (t) => {
   const { check } = await startPair(t, "node", { GUARDS: "listener" }, { ofB: { PING_INTERVAL: "60000" } });
   await check(headers({ authorization: "x" }), { instance: "a" }, "ticket");
   await check({}, { instance: "a" }, "version");

@@ -1,4 +1,4 @@
-// `start --port` names the application's port, and only a worker passes a probe there.
+// `start --port` names the application's port. A health probe succeeds there only once the application is a worker.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -32,7 +32,7 @@ describe("--port", { concurrency: 2 }, () => {
     }
   });
 
-  test("keeps a server without the preload from the port, whatever its path is", async (t) => {
+  test("does not let a server that lacks Starling's preload listen on the port, whatever its Socket.IO path is", async (t) => {
     const app = await Application.create(t);
     edit(app, `${site("page", '{ path: "/live" }')} server.listen(PORT, () => log("listens"));`);
     const script = `env -i PATH="$PATH" PORT=${app.port} node server.js; exit 1`;
@@ -49,7 +49,7 @@ describe("--port", { concurrency: 2 }, () => {
     assert.doesNotMatch(app.output, /--port names/);
   });
 
-  test("moves no application, and warns about another port", async (t) => {
+  test("does not change the port on which the application listens, and warns if the two differ", async (t) => {
     const app = await Application.create(t);
     edit(app, `${site("page")} server.listen(PORT);`);
     await linked(start(app, ["--port", app.port + 5], clusterOf(app)));

@@ -152,7 +152,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
     await app.until(async () => (await app.command(["status", "--json"])).output.includes('"job"'));
     await client.timeout(30_000).emitWithAck("echo");
     assert.deepEqual(client.seen.disconnect, []);
-    // The client writes this when the node's close frame arrives, and before it replies to that.
+    // The client sends its last event after the node's close frame has arrived, and before it replies to that frame.
     const { ws } = client.io.engine.transport;
     ws._receiver.prependListener("conclude", () => ws.send('42["last"]'));
     await app.stop();

@@ -22,7 +22,7 @@ describe("settings", { concurrency: 2 }, () => {
     assert.doesNotMatch(app.output, /routes nothing/);
   });
 
-  test("a key that no client sends, and near misses of flags, get warnings", async (t) => {
+  test("a route_by key that no client sends, and likely mistakes in variables and flags, get warnings", async (t) => {
     const variables = { STARLING_WORKERS__ROUTE_BY: "query:room", STARLING_RECOVER: "true", STARLING_RESUMEE: "1" };
     const app = await service(t, SERVER, ["--replay", "a,b", "--retain", "'score'"], { ...variables, STARLING_STORE__KIND: "memory" });
     await linked(app);
@@ -33,7 +33,7 @@ describe("settings", { concurrency: 2 }, () => {
     }
   });
 
-  test("a setting that only the application loads refuses the start, and is named without its value", async (t) => {
+  test("a Starling variable that only the application loads fails the start, and is named without its value", async (t) => {
     const app = await Application.create(t);
     edit(app, `Object.assign(process.env, { STARLING_REPLAY_ROOMS: "a", STARLING_SERVICE_HOST: "b" }); ${SERVER}`);
     app.write("production.env", "STARLING_CLUSTER=chat.internal\nSTARLING_SECRET=hunter2\nSTARLING_LIMITS__PER_IP=7\n");
@@ -42,7 +42,7 @@ describe("settings", { concurrency: 2 }, () => {
     assert.doesNotMatch(app.output, /hunter2/);
   });
 
-  test("a file that is not loaded is no obstacle, and a new setting fails a reload but not a restart", async (t) => {
+  test("an unused .env file is ignored, and a Starling variable that a new version sets fails a reload but not a restart", async (t) => {
     const app = await Application.create(t);
     app.write(".env", "STARLING_CLUSTER=chat.internal\n");
     edit(app, SERVER);

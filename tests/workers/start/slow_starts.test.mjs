@@ -13,7 +13,7 @@ const lateListener = (namespace) => `
   setTimeout(() => greet(io.of("${namespace}"), "late"), 1500);
   server.listen(PORT);`;
 
-/** Resolves to a page that was requested while the new process loaded, and to the result of the restart. */
+/** Restarts the application and sends an HTTP request while the new process loads. Resolves to both results. */
 async function pageInRestart(app) {
   const restarted = app.command(["restart", "--timeout", "1"]);
   await app.until(() => app.log.length === 2);
@@ -21,7 +21,7 @@ async function pageInRestart(app) {
 }
 
 describe("a restart", { concurrency: 2 }, () => {
-  test("holds a page beyond its timeout, for a process that is as slow as the last one", async (t) => {
+  test("keeps an HTTP request waiting beyond its timeout, if the new process starts as slowly as the last one", async (t) => {
     const app = await service(t, after(3000, "old"), [], SHORT_WAIT);
     await linked(app);
     edit(app, after(3000, "new"));
@@ -30,7 +30,7 @@ describe("a restart", { concurrency: 2 }, () => {
     assert.equal(body, "new");
   });
 
-  test("gives up the page if the process takes far longer than the last one", async (t) => {
+  test("fails a waiting HTTP request if the new process takes far longer to start than the last one", async (t) => {
     const app = await service(t, after(0, "old"), [], SHORT_WAIT);
     await linked(app);
     edit(app, after(600_000, "new"));
@@ -49,7 +49,7 @@ describe("a restart", { concurrency: 2 }, () => {
     await app.until(() => clients.every(({ seen }) => seen.hello[1] === "late as a worker"));
   });
 
-  test("admits the clients of a version that no longer has that listener", async (t) => {
+  test("admits the clients of a version that no longer has a connection listener", async (t) => {
     const app = await service(t, `${site("first")} server.listen(PORT);`);
     await linked(app);
     edit(app, lateListener("/other"));

@@ -119,7 +119,7 @@ describe("the process", () => {
   });
 });
 
-test("an application that requests an admin port without a key is refused", async (context) => {
+test("an application that tries to listen on the admin port is refused if that port needs no key", async (context) => {
   const app = await Application.create(context);
   edit(app, `${site("chat")} server.listen(PORT + 1, "127.0.0.1");`);
   assert.equal(await app.start(["node", "server.js"]).exited, 1);

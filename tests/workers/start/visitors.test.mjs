@@ -73,7 +73,7 @@ describe("connections to the application", { concurrency: 2 }, () => {
     assert.equal((await rawRequest(app, "127.0.0.1", ["GET / HTTP/1.0", "Host: chat.example", "Host: other.example"])).status, "400");
   });
 
-  test("server.upstream_pool shares them if the node acts as a proxy", async (t) => {
+  test("server.upstream_pool shares them between visitors if the node acts as a proxy", async (t) => {
     const app = await node(t, START, STATEFUL, { STARLING_SERVER__UPSTREAM_POOL: "true", STARLING_SERVER__TRUSTED_PROXIES: "127.0.0.1/32" });
     await app.until(async () => {
       await caller(app, "127.0.0.2")("/me", { headers: ANN });

@@ -197,7 +197,10 @@ class StartSite extends Site {
     await this.started();
   }
 
-  /** The first client can connect and leave before the supervisor's next check of the process. */
+  /**
+   * Waits for the supervisor's report that the application serves. A connected client does not imply that, because the
+   * supervisor checks the process only periodically.
+   */
   established() {
     return until(() => this.output.includes("the application serves"), START_MS, () => "the supervisor's report");
   }

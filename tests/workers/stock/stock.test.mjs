@@ -33,7 +33,7 @@ test("the allowed differences are those of the manual, and each has a scenario",
   assert.deepEqual(ALLOWED.filter(({ shownBy }) => !all.some(({ name }) => name === shownBy)), []);
 });
 
-test("each commit compares all guards, and the commits together compare everything", () => {
+test("every commit runs the scenarios with access checks, and the rotating shares together run all scenarios", () => {
   const comparisons = (choice) => select(all, choice).map(({ name }) => name);
   const shares = Array.from({ length: SHARES }, (_, share) => comparisons({ share }));
   for (const { name } of [...guards, ...all.filter(({ visit }) => visit === guarded)]) {

@@ -7,7 +7,7 @@ import { flood } from "./service.mjs";
 
 const PATH = "/socket.io/?EIO=4&transport=polling";
 const HANDSHAKES_AT_ONCE = 50;
-/** No wave and no handshake begins after this time. */
+/** The longest duration of a flood. No handshake begins after it. */
 const FLOOD_MS = 300_000;
 
 /** @param {Application} app @param {http.Agent} agent @returns {Promise<string | undefined>} the id, unless the session was refused */

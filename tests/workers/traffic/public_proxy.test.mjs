@@ -35,7 +35,7 @@ async function contained(t) {
 /** The status of a new session's handshake. */
 const handshake = async (app, from) => (await flood(app, { count: 1, from, request: WEBSOCKET_REQUEST }))[0].destroy().status;
 
-test("it gets no new session, but keeps its polling clients and its requests", async (t) => {
+test("near the memory limit, the address with most connections gets no new session, but keeps its polling clients and requests", async (t) => {
   const { app, fill } = await contained(t);
   const agent = new http.Agent({ localAddress: PROXY, keepAlive: true, maxFreeSockets: 20 });
   const clients = await crowd(app, 300, { agent, transports: ["polling"] });
@@ -51,7 +51,7 @@ test("it gets no new session, but keeps its polling clients and its requests", a
   assert.equal(await handshake(app, OTHER), 101);
 });
 
-test("the node closes its polls before they use up the memory", async (t) => {
+test("the node closes the long polls of a flooding address before they use up the memory", async (t) => {
   const { app, container, fill } = await contained(t);
   const [visitor] = await crowd(app, 1, { agent: new http.Agent({ localAddress: OTHER }), transports: ["polling"] });
   await fill(0.7);

@@ -8,8 +8,8 @@ import { LINK_ENDS, indexBy } from "./record.mjs";
 /** How long after a crash or a freeze the nodes may still repeat events. */
 const REPEATS_MS = 15_000;
 /**
- * With `resume`, the disconnect reason of a socket that moves, or that was only a copy to try the new worker's
- * middleware. Its user stays online.
+ * With `resume`, the disconnect reason of a socket that moves to another worker, or of the temporary copy on which the
+ * new worker tests its middleware. In both cases the user stays online.
  */
 const MOVE_REASON = "server shutting down";
 

@@ -36,8 +36,8 @@ export function indexBy(items, keyOf) {
 }
 
 /**
- * The nodes on which a connection or a handshake can depend. A client cannot see whether its session has moved away
- * from the node of its handshake.
+ * The nodes whose failure can affect a connection or a handshake: the node of the handshake, and those that its
+ * transport uses. All count, because a client cannot see which of them has its session.
  */
 export const nodesOf = ({ node, via = [] }) => [...new Set([node, ...via])];
 export const labelOf = ({ source, n }) => `${source}#${n}`;
@@ -52,7 +52,10 @@ export function indexed(record) {
   /** Whether a fault of one of these kinds hit the process while something sent at this time was on its way. */
   const isHit = (target, kinds, at) => faultsOf(target).some(({ kind, from, to }) => kinds.includes(kind) && at >= from - record.inFlight && at <= to);
   const lastWorkerOf = (client, { id, endedAt }) => admissionsOf(client.name).findLast((entry) => entry.id === id && entry.at <= endedAt)?.source;
-  /** The faults that explain why this connection ended: of its network or nodes, and without `resume` of its worker, or a move of its key. */
+  /**
+   * The faults that explain why this connection ended: those of its network or its nodes, and, without `resume`, those
+   * of its worker or a move of its routing key.
+   */
   const causesOfEnd = (client, connection) => {
     const { at, endedAt } = connection;
     const ofWorker = record.resume ? [] : faultsOf(lastWorkerOf(client, connection)).filter(({ kind }) => kind !== "freeze");

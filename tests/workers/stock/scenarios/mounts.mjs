@@ -54,7 +54,8 @@ export default [
   program("a port for the constructor", "serve(new Server(PORT));"),
   program("a port for listen", "serve(new Server()).listen(PORT);"),
   program("attach after listen", "const server = http.createServer(pages).listen(PORT, HOST, () => setTimeout(() => serve(new Server().attach(server)), 500));", {
-    // The manual states that the port can refuse a connection while it passes to the node.
+    // Wait before the visit, because the port can refuse a connection while the node takes it over from the
+    // application.
     visit: async (site) => {
       await site.established();
       return ordinary(site);
