@@ -1,4 +1,4 @@
-// What `starling start` adds to the options of a worker.
+// The worker options that only `starling start` sets, such as how the node reaches the application's HTTP server.
 
 import type { Server } from "node:net";
 import type { StarlingOptions } from "./types.js";

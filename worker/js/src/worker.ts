@@ -390,8 +390,8 @@ export class Worker implements Starling {
       case "closed":
         return this.#endings.closed(connection, frame.reason);
     }
-    // Confirm the reported join or leave with SEEN first. The node then orders the socket's later joins and leaves
-    // after it, including those that the adapter's listeners make.
+    // Acknowledge (SEEN) the join or leave that the node has reported before applying it. The node then orders the
+    // socket's later joins and leaves after it, including those that the adapter's listeners make.
     if ("rooms" in frame && connection.link.takesSeen) connection.link.send(frames.seen(connection.conn));
     const socket = connection.entry(frame.namespace)?.socket;
     if (!socket?.connected) return;

@@ -1,7 +1,7 @@
-// Collects the nodes' counts and the clients' acks for one broadcast.
+// Collects, for one broadcast with acks, each node's number of recipients and the clients' acks.
 //
-// If a node is gone, or stays silent until its clients have left, the acks of this worker's own clients on that node
-// time out, and those of other workers' clients are left out of the result.
+// If a node is gone, or stays silent until its clients have timed out, its acks never arrive. The missing acks of this
+// worker's own clients then cause a timeout. Those of other workers' clients are left out of the result.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { type Link, nextRequest } from "../link/link.js";

@@ -112,8 +112,8 @@ export class StarlingAdapter extends Adapter {
   }
 
   /**
-   * Records the joins that the socket's node has reported in JOINED. A name without a type stands for both a number and
-   * its text, as 7 and "7", and is skipped if the socket is already in either room.
+   * Adds a socket to the rooms that its node has reported in a JOINED frame. A numeric name without a type means both
+   * the room 7 and the room "7", so it is skipped if the socket is already in either.
    */
   joinedAtNode(socket: Socket, names: string[]): void {
     for (const { room, isUntyped } of names.map(parseTypedName)) {
@@ -325,8 +325,8 @@ export class StarlingAdapter extends Adapter {
    */
   #share(link: Link, socket: Socket, change: "join" | "leave", rooms: Room[]): void {
     const has = (room: Room): boolean => unwatched(() => this.sids.get(socket.id)?.has(room) ?? false);
-    // The node that started this process detects a delayed join itself. Any other node may have applied joins that it
-    // has not reported yet, so a leave can have an effect there even if the adapter's tables lack the room.
+    // A join needs this ordering only on other nodes, because the node that started this process detects a delayed join
+    // itself. A leave always needs it on other nodes: they may have applied joins that the adapter's tables still lack.
     const isNeeded =
       change === "join"
         ? !link.isToOwnNode && !rooms.every(has)

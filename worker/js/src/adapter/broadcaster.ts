@@ -53,8 +53,9 @@ export class Broadcaster {
   }
 
   /**
-   * Sends a broadcast to the nodes. An event that excludes any socket but the `sender` is not stored for replay: the
-   * excluded user has another socket id after a page reload, and would then receive it.
+   * Sends a broadcast to the nodes. `sender` is the id of the emitting socket, if any. An event that excludes another
+   * socket is not stored for replay: the excluded user has a new socket id after a page reload, and would then receive
+   * it.
    */
   broadcast(target: Target, flags: number, packet: Packet, event?: unknown, sender?: string): void {
     const { rooms, except } = target;
@@ -75,7 +76,7 @@ export class Broadcaster {
   }
 
   /**
-   * Updates the rooms' retained event (the one sent at every join) after a broadcast that was not sent as PUBLISH. With
+   * Updates the rooms' retained event (the one sent at every join) after a broadcast that the nodes do not store. With
    * `isValue`, `packet` becomes the retained event; otherwise the node deletes the current one.
    */
   retain(target: Target, isValue: boolean, packet: Packet): void {

@@ -11,7 +11,10 @@ const CLUSTER_ADAPTER = /^_?(Node)?ClusterAdapter\d*$/;
  * - `replace`: its adapter is not used.
  */
 export type AdapterMode = "keep" | "listen" | "replace";
-/** `auto` is `replace` without an adapter, `listen` if the cluster adapter would miss some peers, and otherwise `keep`. */
+/**
+ * The values of `--adapter`. `auto` selects `replace` if the application has no adapter, `listen` if it has
+ * `@socket.io/cluster-adapter` and runs in a Starling cluster or with `--workers`, and otherwise `keep`.
+ */
 export type AdapterSetting = AdapterMode | "auto";
 
 export interface AdapterUse {
@@ -36,7 +39,7 @@ export function modeOf({ adapter: setting = "replace", hasPeers }: AdapterOption
   return hasPeers && isClusterAdapter(Object.getPrototypeOf(adapter) as object) ? "listen" : "keep";
 }
 
-/** Whether this is the cluster adapter or a subclass, and so reaches only the children of one primary. */
+/** Whether this is `@socket.io/cluster-adapter` or a subclass, which reaches only one `node:cluster`'s processes. */
 export function extendsClusterAdapter(adapter: object): boolean {
   return prototypesOf(adapter).some(isClusterAdapter);
 }

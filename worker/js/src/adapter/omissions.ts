@@ -16,7 +16,7 @@ export class Omissions {
     this.#report = report;
   }
 
-  /** How many ticks a query waits for a silent machine, counted from its last sign of life. */
+  /** How many timer ticks a query to other workers waits for a silent machine, counted from its last sign of life. */
   get patience(): number {
     return this.#cluster.absences.patience;
   }

@@ -38,8 +38,8 @@ interface Pending {
   omitted: string[];
   results: unknown[];
   /**
-   * The request's timeout timer, which restarts while an awaited worker is silent but not yet considered gone.
-   * Undefined if the application has set the timeout explicitly.
+   * The request's timeout timer. It is restarted while a worker that has yet to reply is silent but not considered
+   * gone. Undefined if the application has set the timeout explicitly, because that timeout is never extended.
    */
   readonly postponed: NodeJS.Timeout | undefined;
   finish(error?: string): void;
@@ -91,8 +91,8 @@ export class Peers {
   }
 
   /**
-   * Registers a handler for the messages that other workers send with `leave` or `sendTo`. The handler runs before the
-   * link's next frame is handled.
+   * Registers a handler for the messages of one type that other workers send with `Peers.leave` or `Peers.sendTo`. The
+   * handler runs as soon as such a message is read, before the next frame from the same node is handled.
    */
   onImmediate<Body>(type: string, handler: (body: Body) => void): void {
     this.#handlers.set(type, { handler, ordered: false });
@@ -109,9 +109,10 @@ export class Peers {
   }
 
   /**
-   * Sends a request to all other workers, and collects their results. It stops waiting for a worker that leaves, and
-   * waits for a silent one until that worker's clients have timed out. `timeout` ends the wait for a silent worker only
-   * with `isExplicit`, because an application written without an adapter does not expect the call to fail.
+   * Sends a request to all other workers, and collects their results. It stops waiting for a worker that leaves the
+   * cluster. For a silent worker it waits until that worker's clients have timed out, even beyond `timeout`, because an
+   * application written without an adapter does not expect the call to fail. With `isExplicit`, the application has
+   * chosen `timeout`, which then always applies.
    */
   request(type: string, body: unknown, timeout: number, isExplicit = false): Promise<Outcome> {
     const [request, receivers] = [++this.#lastRequest, this.#receivers()];

@@ -12,7 +12,7 @@ const MESSAGE =
 export class StopDisconnects {
   /** Whether the process has received its stop signal, and its application has no adapter. */
   #applies = (): boolean => false;
-  /** The sockets of other processes that `fetchSockets` has returned for the whole namespace since the signal. */
+  /** The ids of other processes' sockets that a namespace-wide `fetchSockets` has returned since the stop signal. */
   readonly #listed = new Set<string>();
   readonly #report: Report;
   #hasReported = false;
@@ -34,7 +34,10 @@ export class StopDisconnects {
     return (remote) => (remote as { id: string }[]).forEach(({ id }) => this.#listed.add(id));
   }
 
-  /** Whether a disconnect is meant for all sockets, at once or one by one, and must stay in this process. */
+  /**
+   * Whether a disconnect must be limited to this process's sockets. That is so if a stopping application without an
+   * adapter disconnects the whole namespace, or the sockets that `fetchSockets` has listed for it.
+   */
   isLocal({ rooms }: BroadcastOptions, hasPeers: boolean): boolean {
     if (!this.#applies() || ![...rooms].every((room) => this.#listed.has(room))) return false;
     if (hasPeers && !this.#hasReported) this.#report(new StarlingError("limited_to_process", MESSAGE));

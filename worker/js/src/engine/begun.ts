@@ -16,7 +16,7 @@ import { isOwnTimer, performance } from "../timers.js";
  * For how long after a join the handler's pending promises and timers can delay the replay of the room's stored events.
  */
 export const BEGUN_MS = 2000;
-/** The most promises and timers that are tracked for one handler, and the most event names in `hasJoined`. */
+/** Limits on the promises and timers tracked per handler, and on the event names that `hasJoined` remembers. */
 const BEGUN_MAX = 512;
 const EVENTS_MAX = 1024;
 
@@ -76,7 +76,7 @@ export class Handler {
     return current.getStore();
   }
 
-  /** Runs code whose promises belong to no handler. */
+  /** Runs `call` without attributing the promises and timers that it creates to the current event handler. */
   static outside<T>(call: () => T): T {
     return current.run(undefined, call);
   }
@@ -96,7 +96,7 @@ export class Handler {
     }
   }
 
-  /** Records the promises and timers that the handler creates from now on, until `release`. */
+  /** Notes that the handler has joined a room, and records the promises and timers that it creates until `release`. */
   noteJoin(): void {
     if (hasJoined.has(this.#event)) hasJoined.set(this.#event, true);
     this.#record();

@@ -57,8 +57,8 @@ export class Connection extends CompactEmitter {
   /** Whether another worker has the client, and only this one's middleware is tried. */
   readonly isTrial: boolean;
   /**
-   * Whether this handshake repeats one that another node has accepted, so that the session can move to this link's
-   * node.
+   * Whether the client is already connected to another node, and its handshake is only repeated here to find out
+   * whether its session can move to this link's node.
    */
   readonly isRepeated: boolean;
   readonly work: Work;
@@ -220,11 +220,13 @@ export class Connection extends CompactEmitter {
   }
 
   /**
-   * Whether a client's packet must wait for a later event-loop callback (a "turn", see link/link.ts). socket.io handles
-   * events, acks and disconnects after different numbers of ticks, so within one callback a disconnect would overtake
-   * the client's last event. Packets of one type keep their order and need not wait, with two exceptions, for which
-   * socket.io closes the connection at once: a second CONNECT to a namespace, and any other packet before the socket is
-   * connected.
+   * Whether a client's packet must wait for a later event-loop callback (a "turn"), so that it stays in order with the
+   * client's previous packet.
+   *
+   * socket.io handles events, acks and disconnects after different numbers of ticks, so within one callback a
+   * disconnect would overtake the client's last event. Packets of one type keep their order, and wait only where
+   * socket.io would close the connection at once: for a second CONNECT to a namespace, and for any other packet before
+   * the socket is connected.
    */
   mustWait(packet: packets.Packet | undefined): boolean {
     if (this.#lastTurn !== this.link.turn) return false;

@@ -34,7 +34,7 @@ export interface EngineEvents {
 export interface Guards {
   /** The address of the request's socket. */
   peerOf(handshake: Handshake): string;
-  /** Whether `run` passes a handshake to code of the application. */
+  /** Whether the HTTP server has application code, such as middleware, through which `run` passes a handshake. */
   hasGuards(): boolean;
   /** Undefined if only the engine has to decide. */
   run(connection: Connection, handshake: Handshake): Verdict | Promise<Verdict> | undefined;
@@ -192,7 +192,7 @@ export class Engine extends EventEmitter {
     if (this.#held) await new Promise<void>((resume) => this.#held!.push(resume));
     if (connection.readyState !== "opening") return;
     const isCompared = handshake.compare && !handshake.resumed;
-    // Read this before the handshake runs, because a listener of the HTTP server may remove itself when it is called.
+    // Check for the application's own request listeners before the handshake runs, because one may remove itself then.
     const hasServerGuards = Boolean(isCompared && this.#guards?.hasGuards());
     const pending = this.#guards?.run(connection, handshake) ?? this.#decide(connection);
     const decided = "accepted" in pending ? pending : await pending;

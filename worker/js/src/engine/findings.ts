@@ -17,12 +17,15 @@ import type { EngineRequest } from "./request.js";
 export const UNGUARDED: Findings = { digest: "", guarded: false, once: false };
 
 /**
- * How many levels below the request class instances are still read for its digest. The limit is low because such
- * objects refer to pools and caches.
+ * The nesting depth up to which class instances on a request are included in the request's digest. The limit is low
+ * because such objects refer to pools and caches.
  */
 const CLASS_DEPTH = 2;
 const PLAIN_DEPTH = 8;
-/** The most nested values that are read for one property of the request. A larger property never compares as equal. */
+/**
+ * The most nested values that are hashed for one property of a handshake's request. A larger property counts as
+ * different on every instance, so the session does not move.
+ */
 const VALUES_MAX = 10_000;
 /** The request properties that the digest skips: those that Node.js always sets, and those that differ by process. */
 const IGNORED = new Set([...Reflect.ownKeys(new IncomingMessage(undefined as unknown as Socket)), ...OF_PROCESS]);
@@ -79,7 +82,8 @@ function digestsOf(entries: Entry[]): Record<string, string> | undefined {
 }
 
 /**
- * Splits an object such as `headers` into one entry per member, so that each gets a digest. Other values stay whole.
+ * Splits a request property such as `headers` into one entry per member, so that each member gets its own digest. A
+ * property that is not an object with named members yields a single entry.
  */
 function membersOf(name: string, outline: unknown): Entry[] {
   if (!(outline instanceof Entries)) return [[name, outline]];

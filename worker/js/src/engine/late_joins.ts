@@ -15,7 +15,7 @@ const POLL_MS = 25;
 const ADMISSIONS = new Set(["connect", "connection"]);
 
 interface Wait {
-  /** Whether a socket of the connection has joined a room since the worker last began to wait for its handlers. */
+  /** Whether the connection has joined another room since the worker began to wait for its handlers to finish. */
   hasNewJoin: boolean;
   /**
    * The handlers that have joined a room, each with the time after which its pending promises and timers are ignored.

@@ -10,8 +10,8 @@ import { LISTENER_SOURCE } from "../hosts/socket_io.js";
 import type { Handshake } from "../wire/inbound.js";
 
 /**
- * Marks this package's functions that cannot refuse a handshake: connection listeners, and wrappers of a server's
- * `emit` that wrap only the method of the server's class.
+ * A symbol set on this package's own hooks on an HTTP server, so that they are not mistaken for application code that
+ * could refuse a handshake. It marks connection listeners, and `emit` wrappers that wrap only the class's own `emit`.
  */
 export const TRANSPARENT = Symbol.for("starling-worker.transparent");
 

@@ -1,5 +1,5 @@
-// Handles CORS under `starling start` when the node cannot leave that to the application: the operator has set
-// `allowed_origins`, or the node forwards no ordinary HTTP requests to it.
+// Handles CORS under `starling start` when the node cannot leave it to the application. That is so if the operator has
+// set `allowed_origins`, or if the node forwards no ordinary HTTP requests to the application.
 
 import type { ServerOptions } from "socket.io";
 import type { Handshake } from "../wire/inbound.js";

@@ -80,8 +80,8 @@ export class Replayer {
   }
 
   /**
-   * Whether the URL lacks the path's trailing slash. A node accepts that, but under `starling start` the application
-   * decides.
+   * Whether the handshake's URL lacks the trailing slash of the Socket.IO path, and the process runs under
+   * `starling start`. A node accepts such a URL, but here the application's HTTP server must decide about it.
    */
   #lacksSlash({ url }: Handshake): boolean {
     return this.#parts.isSupervised && `${url.slice(0, url.indexOf("?"))}/` === this.#path;

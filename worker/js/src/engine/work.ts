@@ -45,7 +45,7 @@ let running: Durations | undefined;
 let runningSince = 0;
 
 export class Work {
-  /** If set, each call of a listener goes through this wrapper. */
+  /** An optional wrapper around each call of an application's listener, used to track its promises and timers. */
   static around: ((work: Work, event: string, call: () => unknown) => unknown) | undefined;
   readonly #timings: Timings | undefined;
   /** The groups with unfinished work, newest first. */

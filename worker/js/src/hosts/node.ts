@@ -65,7 +65,7 @@ interface Bindings {
 }
 
 interface IpcPipe {
-  /** Returns 0, or an error number. */
+  /** Writes `text` to the pipe, and sends `handle`'s file descriptor with it. Returns 0, or an error number. */
   writeUtf8String(request: object, text: string, handle: unknown): number;
 }
 
@@ -224,7 +224,7 @@ export function observeModules(pattern: RegExp, observer: (filename: string, exp
   });
 }
 
-/** Calls `listener` when the first importer reads the exports of the loaded module. */
+/** Calls `listener` with a CommonJS module's exports when they are first read after the module has run. */
 function onLoaded(module: Module, listener: (exports: unknown) => void): void {
   let exports: unknown = module.exports;
   Object.defineProperty(module, "exports", {

@@ -126,8 +126,8 @@ export function overrideAdmission(namespace: Namespace, override: (stock: Admiss
 interface OperatorInternals {
   adapter: Adapter;
   /**
-   * The broadcast's flags, in which this package records the id of the emitting socket. If socket.io removes this
-   * field, no broadcast that excludes a socket is stored for replay.
+   * A private field of socket.io: the broadcast's flags, in which this package records the id of the emitting socket.
+   * If a release removes the field, broadcasts that exclude a socket are no longer stored for replay.
    */
   flags?: object;
 }
@@ -256,7 +256,7 @@ const SENDER = Symbol("sender");
 /** The id of the socket whose `to`, `except` or `broadcast` has created these flags. */
 export const senderOf = (flags: object | undefined) => (flags as { [SENDER]?: string } | undefined)?.[SENDER];
 
-/** Records the sender's id in the flags of each socket's broadcasts. Chained operators copy the flags. */
+/** Makes each socket record its id in the flags of its broadcasts, from where chained operators copy it. */
 export function markSenders(prototype: Socket, base: Socket): void {
   ofSocket(prototype).newBroadcastOperator = function (this: SocketInternals) {
     const operator = ofSocket(base).newBroadcastOperator.call(this);

@@ -6,7 +6,8 @@ import type { Member, NodeSettings } from "../wire/inbound.js";
 import { TICK_MS, tickCount } from "./ticks.js";
 
 /**
- * How long a machine may be silent until a node has sent its settings: Socket.IO's `pingInterval` plus `pingTimeout`.
+ * How long a machine may be silent before it counts as gone: Socket.IO's default `pingInterval` plus `pingTimeout`. It
+ * applies until a node has sent its actual settings.
  */
 const DEFAULT_PATIENCE_MS = 45_000;
 
@@ -39,8 +40,8 @@ export class Absences {
   }
 
   /**
-   * The workers that no responding node reaches. They are `absent` while they may still have clients, and `expired`
-   * once their nodes have been silent for longer than `patience`.
+   * The other workers that are linked only to silent nodes. They are `absent` while they may still have clients, and
+   * `expired` once those nodes have been silent for so long (`patience`) that the clients have timed out.
    */
   get workers(): { absent: Set<string>; expired: Set<string> } {
     const [absent, expired, reached] = [new Set<string>(), new Set<string>(), new Set<string>()];
@@ -55,7 +56,7 @@ export class Absences {
     return { absent, expired };
   }
 
-  /** Sets how long a machine may be silent to a node's ping interval plus its ping timeout. */
+  /** Sets how long a machine may be silent before it counts as gone: the node's ping interval plus ping timeout. */
   configure({ ping_interval_ms, ping_timeout_ms }: NodeSettings): void {
     this.#patienceMs = ping_interval_ms + ping_timeout_ms;
   }

@@ -2,7 +2,7 @@
 
 import { performance } from "../timers.js";
 
-/** A period with a lower utilization is not reported, so that an idle process wakes no node. */
+/** A measuring period with a lower event-loop utilization is not reported, so that an idle process wakes no node. */
 const REPORTED_MIN = 0.02;
 const MS_MAX = 2 ** 31;
 

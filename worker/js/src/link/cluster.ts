@@ -33,7 +33,7 @@ import type { Transport } from "./transport.js";
 
 const DRAIN_POLL_MS = 10;
 const TIMINGS_TICKS = 4;
-/** An upper bound on how long a node delays later operations while it stores an event: 5 s. */
+/** An upper bound (5 s) on how long a node delays this worker's later operations while it stores a broadcast. */
 const HELD_TICKS = 20;
 /** How long a worker that closes waits for the links over which it must resend operations. */
 const RELINK_MS = 3000;
@@ -65,7 +65,7 @@ interface View {
   node: Member["node"];
   origin: string;
   members: Member[];
-  /** The nodes in a CLUSTER frame that has been read, but still waits behind other frames. */
+  /** The cluster's nodes according to the newest CLUSTER frame, while that frame is still queued behind others. */
   ahead?: Member[] | undefined;
   workers: string[];
   /** Those of `workers` that the node supervises. */
@@ -81,7 +81,10 @@ interface View {
 export class Cluster {
   readonly positions = new Positions();
   readonly absences = new Absences();
-  /** The node that has started this process, if any. Only that node sends limits. */
+  /**
+   * The name of the node that has started this process, if any. It is the only node that sends this worker limits, such
+   * as the size of the resend backlog.
+   */
   #ownNodeName: string | undefined;
   readonly interruptions = new Interruptions();
   readonly backlog: Backlog;
@@ -227,8 +230,8 @@ export class Cluster {
   }
 
   /**
-   * Sends an operation such as PARK to all nodes, and keeps it for resending. Unlike with `sendNumbered`, its loss
-   * affects no connected client of another worker.
+   * Sends all nodes an operation whose loss would affect no connected client of another worker, such as PARK, which
+   * stores a session for recovery. The operation is kept for resending.
    */
   sendPark(frame: Buffer): void {
     const numbered = frames.at(this.positions.nextShared({ visible: false }), frame);
@@ -409,7 +412,8 @@ export class Cluster {
       this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {
       link.name = frame.body.name;
-      // A peer that is starting may not have adopted the application's heartbeat yet.
+      // Take the ping settings only from the node that started this process, if it is known. Another node may still be
+      // starting, and may not have adopted the application's settings yet.
       if ((this.#ownNodeName ?? link.name) === link.name) this.absences.configure(frame.body.settings);
       link.ordersRemovals = Boolean(frame.body.settings.removals);
       link.takesSeen = Boolean(frame.body.settings.seen);
@@ -463,15 +467,17 @@ export class Cluster {
   }
 
   /**
-   * Keeps other workers' events from overtaking a change of socket `id`. It sends a bulk leave of no rooms, which
-   * changes nothing, but which the nodes announce to the workers, whose later events then wait for it.
+   * Keeps other workers' events from overtaking a join, leave or disconnect of socket `id`, by sending a bulk leave of
+   * no rooms. That changes nothing, but the nodes announce every bulk leave to all workers, and apply those workers'
+   * later events only after it.
    */
   readonly #shareRemoval = (namespace: string, id: string): void =>
     this.sendPark(frames.bulkLeave({ namespace, rooms: [id], except: [] }, LOCAL, []));
 
   /**
-   * As `#shareRemoval`, but only shortly after this worker has emitted a stored event, which can delay the socket's
-   * change. At other times the node that started this process applies the change before any peer sees its effects.
+   * Keeps other workers' events from overtaking a socket's join, leave or disconnect on the node that started this
+   * process. That is needed only shortly after this worker has emitted an event that the nodes store, because storing
+   * it can delay the change.
    */
   readonly #shareIfHeld = (namespace: string, id: string): void => {
     if (tickCount() - this.#publishedAt < HELD_TICKS) this.#shareRemoval(namespace, id);

@@ -18,7 +18,7 @@ import type { Transport } from "./transport.js";
 
 /** The time between attempts at a carried link while a socket does not connect. */
 const CARRY_AGAIN_MS = 500;
-/** How long a replacement transport is kept for the link that it replaces to close. It is destroyed if still unused. */
+/** How long a new transport waits for the link that it replaces to close. If still unused then, it is destroyed. */
 const SPARE_MS = 3000;
 
 type Node = Member["node"];

@@ -4,7 +4,10 @@ import type { Member } from "../wire/inbound.js";
 import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
 
-/** For 10 s after its last sign of life, the worker keeps dialling an unlisted node whose lost link was tunnelled. */
+/**
+ * For how long after a node's last sign of life (10 s) the worker keeps dialling it although the cluster no longer
+ * lists it. This applies only if the lost link was tunnelled through this instance's node: TCP may still work.
+ */
 const DIALLED_TICKS = 40;
 
 type Node = Member["node"];
@@ -17,8 +20,8 @@ export class Interruptions {
   }
 
   /**
-   * Whether the node's link has just ended, and was tunnelled through this instance's node or was being replaced by
-   * such a tunnel. The node may then still respond over TCP.
+   * Whether the worker should keep dialling a node whose link has just ended. That is so if the link was tunnelled
+   * through this instance's node, or was being replaced by such a tunnel, because the node may still respond over TCP.
    */
   isRecent(node: Node): boolean {
     const link = this.#byNode.get(node)?.link;

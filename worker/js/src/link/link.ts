@@ -29,9 +29,9 @@ export const WINDOW = 1024 * 1024;
 const LENGTH_BYTES = 4;
 /** Stands for a connection of any other link on the same socket. */
 const OTHER_CONN = -1;
-/** The most event-loop callbacks that one iteration uses for the frames left over from the previous iteration. */
+/** The most `setImmediate` callbacks that are scheduled at once to handle the frames that are still queued. */
 const TURNS_MAX = 256;
-/** The most immediate socket writes in one event-loop iteration, so that a long loop of joins is still batched. */
+/** The most unbatched socket writes in one event-loop iteration. The limit keeps a long loop of joins batched. */
 const EARLY_WRITES_MAX = 16;
 /**
  * While received frames are queued, reading pauses after this many bytes. Client packets do not count, because
@@ -70,7 +70,10 @@ export class Link {
   name: string;
   /** Whether the node is shutting down. */
   draining = false;
-  /** Whether the node supports SEEN, and typed room names. A node of 0.7.0 supports neither. */
+  /**
+   * Whether the node supports SEEN, with which a worker confirms a join or a leave that the node has reported, and
+   * (`hasTypes`) whether it distinguishes the room 7 from the room "7". A node of 0.7.0 does neither.
+   */
   takesSeen = false;
   hasTypes = false;
   /**
@@ -82,7 +85,7 @@ export class Link {
    * AFTER frame lists. A node of 0.7.0 does not.
    */
   ordersRemovals = false;
-  /** Whether the node has started this process. */
+  /** Whether this link leads to the node that has started this worker process. */
   isToOwnNode = false;
   /**
    * Call this after a socket's join, leave or disconnect, so that no event of another worker or emitter overtakes the
@@ -98,7 +101,7 @@ export class Link {
   readonly #handler: LinkHandler;
   readonly #splitter = new Splitter();
   readonly #requests = new Map<number, Responder>();
-  /** The requests whose replies are handled at once, ahead of queued frames. */
+  /** The ids of the requests to the node whose replies are handled at once, ahead of queued frames. */
   readonly #urgent = new Set<number>();
   readonly #onSilent = new Set<() => void>();
   #carrier: Carrier | undefined;
@@ -155,14 +158,15 @@ export class Link {
     return this.#carrier;
   }
 
-  /**
-   * The handler and event-loop times that this link reports for the node's metrics. Undefined until WELCOME arrives.
-   */
+  /** Collects the handler and event-loop times for the node's metrics. Undefined until the node has sent WELCOME. */
   get timings(): Timings | undefined {
     return this.#timings;
   }
 
-  /** Increases with each frame that changes which sockets or users a room has. */
+  /**
+   * Counts the frames that have changed which sockets or users a room has. Presence queries use it to detect changes
+   * that the node has not confirmed yet.
+   */
   get changes(): number {
     return this.#changes;
   }
@@ -282,7 +286,10 @@ export class Link {
     await this.request(frames.sync(request), request);
   }
 
-  /** As `sync`, but the node's reply is handled at once, ahead of its earlier frames that are still queued. */
+  /**
+   * Resolves when the node has applied all earlier frames, is silent or is gone. Unlike `sync`, it does not wait until
+   * the worker has handled the frames that it has already received from that node.
+   */
   async syncAhead(): Promise<void> {
     if (!this.responsive) return;
     const request = nextRequest();
@@ -300,8 +307,9 @@ export class Link {
   }
 
   /**
-   * Calls `syncConnection` if the connection's handler has just resumed from an awaited join or leave. It probably
-   * awaits the next one too, and that change and its sync then share one write.
+   * Requests the node's confirmation of a join or a leave early, so that the change and the request share one write.
+   * Does nothing unless the connection's handler has just awaited its previous join or leave, and so will probably
+   * await this one too.
    */
   syncIfContinued(conn: number): Promise<void> | undefined {
     return this.#handler.gate.takeContinued(this, conn) ? this.syncConnection(conn) : undefined;

@@ -10,7 +10,8 @@ import { frames } from "../wire/outbound.js";
 import { tickCount } from "./ticks.js";
 
 /**
- * For how long another worker's bulk join, leave or disconnect is still listed to a new link: 10 min, as on the nodes.
+ * For how long (10 min, as on the nodes) the worker remembers another worker's bulk join, leave or disconnect. Until
+ * then, it lists that operation on each new link, so that the node applies it before this worker's operations.
  */
 const NAMED_TICKS = 2400;
 const SENDERS_MAX = 1024;
@@ -20,7 +21,8 @@ export class Removals {
   readonly #latest = new Map<string, Removal & { version: number; tick: number }>();
   #version = 0;
   /**
-   * The last `#version` that an AFTER frame has covered on the links (`#sent`), and in the resend backlog (`#kept`).
+   * How far the other workers' bulk operations have been listed in AFTER frames, as values of `#version`: `#sent` for
+   * the frames sent to the nodes, and `#kept` for those in the resend backlog.
    */
   #sent = 0;
   #kept = 0;
@@ -35,8 +37,8 @@ export class Removals {
   }
 
   /**
-   * Returns the AFTER frame to send before the next operation. It lists the bulk joins, leaves and disconnects of other
-   * workers and emitters that no frame on the links has listed yet. Undefined if there are none.
+   * Returns the AFTER frame to send before the next operation, or undefined if none is needed. It lists the newly
+   * announced bulk joins, leaves and disconnects of other workers and emitters, which a node must apply first.
    */
   takeUnsent(): Buffer | undefined {
     const stamp = this.#since(this.#sent);
@@ -44,7 +46,10 @@ export class Removals {
     return stamp;
   }
 
-  /** As `takeUnsent`, but returns the AFTER frame to keep in the resend backlog before the next operation. */
+  /**
+   * Returns the AFTER frame to keep in the resend backlog before the next operation, if one is needed. It lists the
+   * bulk operations of other workers and emitters that no frame in the backlog has listed yet.
+   */
   takeUnkept(): Buffer | undefined {
     const stamp = this.#since(this.#kept);
     this.#kept = this.#version;
@@ -52,8 +57,8 @@ export class Removals {
   }
 
   /**
-   * Records a new link. Returns an AFTER frame that lists the recent bulk joins, leaves and disconnects of other
-   * workers and emitters. It replaces the AFTER frames that the resend backlog has dropped.
+   * Returns the AFTER frame for a new link. It makes the node first apply all recent bulk joins, leaves and disconnects
+   * of other workers and emitters, and so replaces the AFTER frames that the resend backlog has dropped.
    */
   linked(): Buffer | undefined {
     for (const [sender, { tick }] of this.#latest) if (tickCount() - tick > NAMED_TICKS) this.#latest.delete(sender);

@@ -16,16 +16,17 @@ import { tickCount } from "./ticks.js";
  */
 const WAIT_TICKS = { first: 4, max: 1024 };
 /**
- * A tunnelled link that has not fallen back to TCP for this long (1 min) counts as stable, which resets `WAIT_TICKS`.
+ * If a tunnelled link has not fallen back to TCP for this long (1 min), the backoff for replacing that node's TCP link
+ * with a tunnel starts from the beginning again.
  */
 const STABLE_TICKS = 240;
-/** Each dial that fails adds a second to the time before the next, up to 10 s. */
+/** The backoff for opening a tunnel to a node: each failed dial adds a second, up to 10 s. */
 const RETRY_TICKS = { step: 4, max: 40 };
 
 type Node = Member["node"];
 
 interface Attempt {
-  /** The tick of the next dial. */
+  /** The timer tick at which to try again to open a tunnel that replaces the TCP link. */
   due: number;
   failures: number;
   readonly wait: number;

@@ -6,14 +6,17 @@
 import { performance } from "../timers.js";
 
 const BUDGET_MS = 10;
-/** The budget for frames is at least this multiple of the time that other callbacks took since the previous budget. */
+/**
+ * An event-loop iteration may spend this many times as long on the nodes' frames as the application's other callbacks
+ * have just taken, if that is more than `BUDGET_MS`.
+ */
 const SHARE = 9;
 
 let deadline: number | undefined;
-/** When the previous iteration stopped handling frames, if it left some in the queue. */
+/** When the previous event-loop iteration stopped handling the nodes' frames, if it left some in the queue. */
 let leftAt: number | undefined;
 
-/** Whether this iteration may handle more frames. The first call in an iteration starts its budget. */
+/** Whether this event-loop iteration has time left for more frames. Its first call starts the time budget. */
 export function hasTime(): boolean {
   const now = performance.now();
   deadline ??= now + Math.max(BUDGET_MS, SHARE * (now - (leftAt ?? now)));

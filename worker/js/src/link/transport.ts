@@ -30,7 +30,7 @@ export interface Transport {
   start(listener: TransportListener): void;
   /** Takes the node's interval between pings. Absent if another node watches for its silence. */
   expectPings?(ms: number): void;
-  /** Takes whole frames. They leave after at most `holdMs` or, if that is 0, by the next `endIteration`. */
+  /** Buffers whole frames. They are written within `holdMs` or, if that is 0, by the next `endIteration`. */
   send(frames: Buffer, volatile: boolean, holdMs: number): void;
   flush(): void;
   endIteration(): void;

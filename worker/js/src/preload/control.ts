@@ -10,7 +10,10 @@ import type { Listener } from "./late_listener.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
-/** The supervisor of 0.7.0 sends only `accepted` and `drain` unless the worker announces this revision. */
+/**
+ * The revision of the control protocol that the worker announces. Without it, a supervisor of 0.7.0 sends only the
+ * messages `accepted` and `drain`.
+ */
 const REVISION = 2;
 const RECEIVED_TICKS = 4;
 
@@ -25,7 +28,7 @@ export interface Description {
 export interface ControlHandler {
   /** Whether the application was written for one process, and uses nothing of Starling. */
   readonly isPlain: boolean;
-  /** Whether `isolate` takes effect, by limiting this worker's broadcasts to its own clients. */
+  /** Whether calling `isolate` limits this worker's broadcasts to its own clients. If false, it has no effect. */
   readonly isolates: boolean;
   readonly load: [clients: number, keys: number];
   isolate(isOn: boolean): void;

@@ -13,8 +13,9 @@ const FLAG = /^--env-file(?:-if-exists)?(?:=(.*))?$/s;
 const OWN_PATH = /^[^:]*\/lib\/starling\/python$/;
 
 /**
- * Handles the variables of an `--env-file` that Node.js has ignored because the supervisor had set them. PYTHONPATH is
- * appended. NODE_OPTIONS ends the process with an error, because it is too late to apply them.
+ * Handles PYTHONPATH and NODE_OPTIONS in an `--env-file`, which Node.js ignores because the supervisor has already set
+ * them. The file's PYTHONPATH is appended to the supervisor's. Its NODE_OPTIONS end the process with an error, because
+ * it is too late to apply them.
  */
 export function honourEnvFiles(env: NodeJS.ProcessEnv): void {
   const hasOnlyPreload = env.NODE_OPTIONS !== undefined && env.NODE_OPTIONS.trim() === env.STARLING_RUN_PRELOAD?.trim();
@@ -27,12 +28,12 @@ export function honourEnvFiles(env: NodeJS.ProcessEnv): void {
     process.exit(1);
   }
   if (path && OWN_PATH.test(env.PYTHONPATH ?? "")) env.PYTHONPATH += `:${path.value}`;
-  // Unset the variable so that a loader such as dotenv applies its file's value. `keepPreload` adds the preload again
-  // for the loader's child.
+  // Unset NODE_OPTIONS so that a loader such as dotenv applies its file's value. `keepPreload` then adds this package's
+  // preload script to that value, for the application that the loader starts.
   if (hasOnlyPreload && LOADERS.test(basename(process.argv[1] ?? ""))) delete env.NODE_OPTIONS;
 }
 
-/** The names of the `STARLING_` variables that this process has, although the supervisor has not passed them. */
+/** The names of the `STARLING_` variables that the application has loaded itself, as from a `.env` file. */
 export function loadedVariables(env: NodeJS.ProcessEnv): string[] {
   const given = env.STARLING_RUN_VARIABLES?.split(",");
   return given ? Object.keys(env).filter((name) => /^STARLING_(?!RUN)/i.test(name) && env[name] && !given.includes(name)) : [];

@@ -19,7 +19,7 @@ export function listenerOf(io: Server): Listener {
   return [...namespacesOf(io).values(), ...parentNamespacesOf(io)].some(hasListener) ? "*" : "none";
 }
 
-/** Resolves when the server has a `connection` listener like the application's previous process had, or after 5 s. */
+/** Waits up to 5 s for the application to add a `connection` listener, if its previous process had one. */
 export async function untilListener(io: Server): Promise<void> {
   const expected = process.env.STARLING_RUN_LISTENER;
   if (expected) await until(() => ["/", expected].includes(listenerOf(io)), WAIT_MS);

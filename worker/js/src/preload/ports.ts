@@ -22,8 +22,8 @@ import type { PortState, Requests } from "./requests.js";
 const SIBLINGS_MS = 30_000;
 const RETRY_MS = 50;
 /**
- * The first unprivileged port. Binding a lower one is not deferred by default, because an application may drop its
- * privileges directly after `listen`.
+ * The first unprivileged port. An HTTP server normally binds only after the code that follows `listen` has run. By
+ * default a lower port is bound at once, because that code may drop the process's privileges.
  */
 const UNPRIVILEGED = 1024;
 
@@ -93,8 +93,8 @@ export class Ports {
   }
 
   /**
-   * Requests from the supervisor whether the node holds the port that a server has found in use. Retries while another
-   * process of the application may be about to pass that port to the node.
+   * Queries the supervisor whether it is the node that holds a port which a server has found in use. Retries while
+   * another process of the application may be about to pass that port to the node.
    */
   async stateOf({ requested: { port } }: Binding): Promise<PortState> {
     const mayBeAtSibling = this.#hasOtherSlots && !this.#inherited;
@@ -165,7 +165,8 @@ export class Ports {
     const mayDivert = port > 0 && !this.bindings.some((other) => other.requested.port === port);
     const waits = (server instanceof HttpServer && port >= UNPRIVILEGED) || this.#isExpected(binding);
     const bound = mayDivert && waits ? this.#bindAfterCaller(binding) : binding.bindAsRequested();
-    // Report the address early, because without a host Node.js makes `address()` valid as soon as `listen` returns.
+    // Make `server.address()` valid before the deferred bind, because for a `listen` without a host Node.js does so as
+    // soon as the call returns.
     if (mayDivert && !host && !server.listening && !cluster.isWorker) binding.reportRequested(this.host);
     this.#open.add(binding);
     this.#finish(binding, bound, mayDivert)
@@ -175,8 +176,9 @@ export class Ports {
   }
 
   /**
-   * Whether the server should go straight to a private port. A `node:cluster` child does so if the node holds its port,
-   * because after a failed attempt to bind it could not share the port with its siblings later.
+   * Whether the server should listen on a private port without first trying the requested one, because the node will
+   * serve that port. This includes a `node:cluster` child whose port the node already holds: after a failed attempt to
+   * bind, the child could not share the port with its siblings later.
    */
   #isExpected(binding: Binding): boolean {
     return this.#rules.isExpected(binding.server) || (cluster.isWorker && this.isInherited(binding));

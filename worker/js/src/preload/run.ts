@@ -24,8 +24,8 @@ export interface Run {
   /** `place` marks a server as that of Socket.IO. It resolves when that listens, if this process is the application. */
   readonly ports: { place(server: NetServer): Promise<void> };
   /**
-   * Decides for which HTTP server the node listens. Undefined if the node forwards no ordinary HTTP requests to its
-   * workers, or if there is an `obstacle`.
+   * Decides which HTTP server of this process hands its port over to the node. Undefined if the node forwards no
+   * ordinary HTTP requests to its workers, or if no server of this process can be a worker.
    */
   readonly site?: Site | undefined;
   /** Why no server of this process can be a worker. */
@@ -42,13 +42,18 @@ export interface Run {
   early?: EarlyOperations;
   /**
    * The one Socket.IO server of this process that is a worker. `dismiss` ends its connection to the supervisor.
-   * `reportsLink` is read by the preload of 0.7.0: only with it does that preload delay the operations of a bundled
-   * copy of this package until the copy has connected to its node.
+   *
+   * `reportsLink` exists for the preload script of 0.7.0, which may run with this version bundled into the application.
+   * Only if the flag is set does that script delay the application's operations until the worker has connected to its
+   * node.
    */
   takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink: true; dismiss?(): void };
 }
 
-/** Undefined unless this is the main thread of a process that `starling start` has started. */
+/**
+ * The state that all copies of this package in the process share. Undefined unless this is the main thread of a process
+ * that `starling start` has started.
+ */
 export function currentRun(): Run | undefined {
   const shared = globalThis as { [RUN]?: Run };
   const [port, token] = process.env.STARLING_RUN?.split(":") ?? [];

@@ -14,8 +14,8 @@ const CUT_OFF =
   `${STOCK}, whose adapter would miss the broadcasts of the first. Use --adapter keep, or give each process a ` +
   "starling command of its own";
 /**
- * How long to wait for the application to set an adapter. The longer time applies if it has loaded an adapter's
- * package.
+ * How long to wait for the application to give its second Socket.IO server an adapter. The longer time applies if the
+ * application has loaded an adapter's package.
  */
 const WAIT_MS = 3000;
 const LONG_WAIT_MS = 30_000;
@@ -26,8 +26,8 @@ let checks: Promise<unknown> = Promise.resolve();
 export const sideServerChecks = () => checks;
 
 /**
- * Throws if a second Socket.IO server has an adapter that would miss the worker's broadcasts, because `--adapter` makes
- * the worker bypass it.
+ * Throws if a second Socket.IO server has an adapter while `--adapter` makes the worker bypass adapters, because that
+ * server would no longer receive the worker's broadcasts.
  */
 export function requireBroadcasts(io: Server): void {
   const isBypassed = ADAPTER === "listen" || ADAPTER === "replace";

@@ -65,13 +65,16 @@ export class Site {
   readonly #nodePort: number;
   readonly #attachments = new Attachments();
   readonly #placements = new WeakMap<NetServer, { promise: Promise<void>; resolve(): void }>();
-  /** The HTTP servers with Socket.IO that `#consider` has handled since they last began to listen. */
+  /**
+   * The HTTP servers with Socket.IO for which it is decided, since their last `listen`, whether the node takes over
+   * their address.
+   */
   readonly #decided = new WeakSet<NetServer>();
   /** The HTTP servers with Socket.IO whose addresses the node has not taken over. */
   readonly #passedOver = new WeakSet<NetServer>();
   #main: Main | undefined;
   #pages: Binding | undefined;
-  /** Why a Socket.IO server that is not attached to an HTTP server cannot become a worker. */
+  /** The reason why the application's Socket.IO server, which has no HTTP server, cannot become a worker. */
   #unattached: string | undefined;
   /** The description of the unexpected error after which this process runs without Starling. */
   #failure: string | undefined;
@@ -202,7 +205,8 @@ export class Site {
 
   #isVacantFor(server: NetServer): boolean {
     if (this.#main) return this.#main.server === server || this.isClosed;
-    // If a worker exists before any server listens, the application has created it, and only its HTTP server qualifies.
+    // A worker that exists before the node has taken over any address was created by the application itself. The node
+    // may then take over only the address of that worker's HTTP server.
     return (this.#worker()?.io.httpServer ?? server) === server;
   }
 
@@ -232,8 +236,8 @@ export class Site {
   }
 
   /**
-   * Handles a server that found its port in use and listens on a private one. It stays there only if the node holds the
-   * requested port for this process.
+   * Handles a server that found its port in use, and so provisionally listens on a private one. It stays there only if
+   * it is the node that holds the requested port, on behalf of this process.
    */
   async #examineTaken(binding: Binding): Promise<void> {
     if ((await this.#ports.stateOf(binding)) === "free") return this.#ports.restore(binding);
@@ -271,7 +275,10 @@ export class Site {
     if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
   }
 
-  /** As `#consider`, for a server that already listens on its own port. Its Socket.IO clients are delayed meanwhile. */
+  /**
+   * Decides whether the node takes over the address of an HTTP server that already listens on its own port. The
+   * server's Socket.IO clients are delayed meanwhile.
+   */
   async #considerLate(server: NetServer, io: Server): Promise<void> {
     // The engine of a socket.io before version 3 has no `opts`.
     const release = holdClients(server, prefixOf(io.engine.opts ?? {}));
@@ -296,8 +303,8 @@ export class Site {
   }
 
   /**
-   * Moves a server from its private port back to the requested one, unless it soon closes (it only tested the port),
-   * gets Socket.IO attached, or is replaced by the node.
+   * Moves an HTTP server without Socket.IO from its private port back to the requested one, after a short wait. Does
+   * nothing if meanwhile the server closes (it only tested the port), gets Socket.IO, or is replaced by the node.
    */
   async #awaitUse(binding: Binding): Promise<void> {
     const { server, requested } = binding;
@@ -344,8 +351,8 @@ export class Site {
     if (!this.#main) void reportInspector(this.#requests);
     [this.#main, this.#pages] = [main, undefined];
     this.router.add(server, requested);
-    // Weaken this process's claim to be the application when the server closes, because a launcher may start the next
-    // process while this one is still ending.
+    // When the server closes, let the supervisor accept another process as the application, because a launcher such as
+    // nodemon may start the next process while this one is still ending.
     server.once("close", () => void this.#decide(async () => this.isClosed && this.#request("guess")));
     const confirm = async () => {
       const obstacle = this.#worker() ? undefined : await this.#attachments.obstacle(server);
@@ -354,11 +361,15 @@ export class Site {
       this.#passedOver.add(server);
       await this.#serveAsStock(obstacle, server);
     };
-    // Confirm a little later, because the application's `listening` listeners run first and may change its servers.
+    // Check a little later whether the server can be a worker, because the application's `listening` listeners run
+    // first and may change it.
     void nextTurn().then(() => this.#decide(confirm));
   }
 
-  /** In a `node:cluster` child whose `server` gets its connections from the primary: lets the node reach it instead. */
+  /**
+   * In a `node:cluster` child whose `server` gets its connections from the primary: opens a private port for that
+   * server, so that the node can forward requests to it directly.
+   */
   async #awaitHandoff(server: NetServer): Promise<void> {
     await this.handoff.receives(server);
     if (this.#ports.isOpen(server)) return;
@@ -380,7 +391,8 @@ export class Site {
   }
 
   /**
-   * Lets the application run without Starling, for `reason`. If another of its servers is a worker, only `server` does.
+   * Lets the application run as an ordinary Socket.IO server, because `reason` keeps it from being a worker. If another
+   * of its servers is already a worker, this affects only `server`.
    */
   async #serveAsStock(reason: string, server?: NetServer): Promise<void> {
     const worker = this.#worker();
@@ -397,8 +409,9 @@ export class Site {
   }
 
   /**
-   * Lets a server keep its own port, because the node listens for another. If the server belongs to the worker, it
-   * relays its clients to the node. Otherwise it is checked as a second Socket.IO server.
+   * Lets an HTTP server keep its own port, because the node has taken over another server's address. If the worker's
+   * Socket.IO server is attached to it, its clients are relayed to the node. Otherwise its Socket.IO server is checked
+   * as a second one that runs without Starling.
    */
   async #standBy(server: NetServer): Promise<void> {
     const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];

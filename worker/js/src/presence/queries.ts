@@ -102,7 +102,8 @@ export class Queries {
   }
 
   /**
-   * Starts the waiting queries together at the end of this event-loop iteration, so that they share one SYNC per node.
+   * Starts the waiting presence queries together at the end of this event-loop iteration. They then share one round
+   * trip (SYNC) per node, which confirms that the node has applied this worker's room changes.
    */
   #schedule(): void {
     if (this.#isScheduled || this.#waiting.size === 0) return;

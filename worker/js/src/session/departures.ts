@@ -54,8 +54,8 @@ export class Departures {
   }
 
   /**
-   * Handles a connection that closed before its node read this worker's release of it, by storing its sessions for
-   * recovery. The node still sends `MOVED` afterwards.
+   * Stores a connection's sessions for recovery, because it closed before its node learned that this worker had
+   * released it for a move to another worker. The node still sends `MOVED` afterwards.
    */
   closed(link: Link, conn: number): void {
     for (const park of this.#links.get(link)?.all.get(conn)?.parks.splice(0) ?? []) park();

@@ -29,7 +29,9 @@ export class HeldSessions {
   readonly #byId = new Map<string, Socket>();
   #bytes = 0;
 
-  /** `saveState` must call `noteSaved` if a socket's state has changed. */
+  /**
+   * `saveState` is called before a session is backed up. It must call `noteSaved` if the socket's state has changed.
+   */
   constructor(cluster: Cluster, saveState: (socket: Socket) => void) {
     this.#cluster = cluster;
     this.#reports = new Reports(cluster, saveState);

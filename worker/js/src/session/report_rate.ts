@@ -1,10 +1,11 @@
-// Limits how often a worker reports one session to its backup node, which keeps a copy for recovery (see reports.ts).
-// Each report costs a later frame to every node that withdraws it, and copies of the session's events on the backup.
+// Limits how often a worker sends a session's state (a "report") to its backup node, which keeps a copy for recovery.
+// Reports are costly: the session's events are copied with each, and its next change must mark it as outdated on every
+// node.
 
 const REPORTS_PER_SECOND = 50;
 /**
- * The most bytes per second that one session may send to its backup node. It also limits the events that are copied
- * with one report, and the size of a state that is reported directly after an emit.
+ * The most bytes per second that a worker sends to a backup node for one session. It also limits the size of the events
+ * that one backup update copies, and of a state that is backed up directly after an emit.
  */
 export const BYTES_PER_SECOND = 64 * 1024;
 
@@ -23,7 +24,7 @@ export class ReportRate {
     this.#newBytes += bytes;
   }
 
-  /** Counts a report that is due at the time `ms`, and returns whether it is within the limits. */
+  /** Counts an update of the session's backup at the time `ms`, and returns whether it is within the rate limits. */
   admits(ms: number): boolean {
     const seconds = (ms - this.#countedAt) / 1000;
     this.#reports = leak(this.#reports, REPORTS_PER_SECOND, seconds) + 1;
@@ -34,7 +35,7 @@ export class ReportRate {
   }
 }
 
-/** Drains a bucket. It discards the overflow, so that a burst does not count against much later events. */
+/** The level of a leaky bucket after `seconds`. Overflow is discarded, so that a burst is forgotten in a second. */
 function leak(level: number, limit: number, seconds: number): number {
   return Math.max(0, Math.min(level, limit) - seconds * limit);
 }

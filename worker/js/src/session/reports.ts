@@ -52,7 +52,7 @@ export class Reports {
   readonly #saveState: (socket: Socket) => void;
   readonly #statuses = new Map<Session, Status>();
   readonly #pending = new Set<Status>();
-  /** The sessions that have had an emit, and whose backups the next microtask renews. */
+  /** The sessions that have just been sent an event. The next microtask updates their copies on the backup nodes. */
   readonly #emitted = new Set<Status>();
   /** Spreads the workers over the nodes. One worker has few backups, so that its frames share writes. */
   readonly #choice = Math.random();
@@ -63,7 +63,7 @@ export class Reports {
   #ticks = 0;
   #serial = 0;
 
-  /** `saveState` must call `save` if a socket's state has changed. */
+  /** `saveState` is called before a session is backed up. It must call `save` if the socket's state has changed. */
   constructor(cluster: Cluster, saveState: (socket: Socket) => void) {
     this.#cluster = cluster;
     this.#saveState = saveState;

@@ -162,9 +162,9 @@ export class Sessions {
   }
 
   /**
-   * Whether a JOIN could reach a node that no longer has the socket, which would make the socket's next recovery fail.
-   * This is possible until the socket's ADMIT frame is confirmed: a node keeps a closed socket for its worker only if
-   * it had received that frame.
+   * Whether the node may already have dropped this recoverable socket, so that a JOIN for it would make its next
+   * recovery fail. That is possible until the node confirms the socket's admission (ADMIT). After that, the node keeps
+   * a closed socket for its worker.
    */
   mayEndAnyTime(socket: Socket): boolean {
     return this.#unconfirmed.has(socket) && this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);

@@ -9,8 +9,8 @@ import { isDate } from "node:util/types";
 import { Decoder, Encoder, type Packet } from "socket.io-parser";
 
 /**
- * The end of a date's JSON string for each MessagePack date extension: `notepack` is that of socket.io-msgpack-parser
- * 3, and `timestamp` that of the MessagePack specification.
+ * How a date's JSON string ends, which records the MessagePack extension to encode it with: `notepack` is the extension
+ * of socket.io-msgpack-parser 3, and `timestamp` that of the MessagePack specification.
  */
 const ENDINGS = { notepack: '\\u005a"', timestamp: '\\u005A"' };
 const DATE = /("[-+]?\d{4,6}-\d\d-\d\dT[\d:.]{12,18})\\u005[aA]"/g;

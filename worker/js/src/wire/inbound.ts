@@ -33,8 +33,8 @@ export interface NodeSettings {
 }
 
 /**
- * Identifies a bulk join, leave or disconnect by its issuing worker or emitter and its sequence number there. Each of
- * these can remove a socket from a broadcast's recipients, a join through `except`.
+ * Identifies a bulk join, leave or disconnect by the worker or emitter that issued it, and by that sender's sequence
+ * number. Even a join can remove a socket from a broadcast's recipients, if the room is in the broadcast's `except`.
  */
 export interface Removal {
   sender: string;

@@ -10,8 +10,9 @@ export const SUBMIT = 4;
 export const RESUBMIT = 8;
 export const FOR_REPLAY = 16;
 /**
- * Frame flags for the most common values of `Target.types`. Other values travel as an extra entry in `except`. The
- * flags avoid that entry, because with it a node of 0.7.0 would not store the event for replay.
+ * The frame flags for a broadcast to a single room such as 7: `n` if the room is a number, and `t` if it is the text
+ * "7". Other combinations of room types travel as an extra entry in `except`. These two do not, because a node of 0.7.0
+ * would not store an event with such an entry for replay.
  */
 const TYPE_FLAGS: Record<string, number> = { n: 32, t: 64 };
 /** The flag of `admit` for a socket whose session the nodes store for recovery. */
@@ -21,11 +22,14 @@ export const WITH_HOME = 2;
 /** The flags of `report`. */
 const REPORT_FLAGS = { withdrawn: 0, quiet: 1, busy: 4 };
 const WITH_STATE = 2;
-/** The keys of HELLO that never change. If one is missing, a node of 0.7.0 treats the worker as an older version. */
+/** The HELLO fields with constant values. A node of 0.7.0 treats a worker that omits one as an older version. */
 const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
-/** The field `seq` of BROADCAST and PUBLISH. A node of 0.7.0 appends a token to the event for any other value. */
+/**
+ * The only value sent in the `seq` field of BROADCAST and PUBLISH. With any other, a node of 0.7.0 would append an
+ * extra argument to the event.
+ */
 const NO_SEQ = 0;
-/** The kind of the frame that lists the operations of other workers and emitters which a node must apply first. */
+/** The type code of the AFTER frame, which lists the other workers' bulk operations that a node must apply first. */
 export const AFTER = 119;
 
 export interface Target {
@@ -168,8 +172,9 @@ export const frames = {
       .packet(packet)
       .finish(),
   /**
-   * Announces a join for which the node replays the room's stored events once the worker sends SETTLED. `ageMs` is how
-   * long the handler had run before the join; above 0 it selects `AWAIT_REPLAY_SINCE` over `AWAIT_REPLAY`.
+   * Announces a join for which the node replays the room's stored events, once the worker reports (SETTLED) that the
+   * joining handler has finished. `ageMs` is how long that handler had run before the join. If it is above 0, the frame
+   * is `AWAIT_REPLAY_SINCE` instead of `AWAIT_REPLAY`.
    */
   awaitReplay(conn: number, namespace: string, room: string, ageMs = 0) {
     w.begin(ageMs > 0 ? 126 : 122);

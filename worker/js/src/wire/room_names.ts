@@ -9,7 +9,10 @@ import { randomUUID } from "node:crypto";
 const UNDEFINED = `\0undefined ${randomUUID()}`;
 const OBJECT = `\0object ${randomUUID()} `;
 const NULL = "\0null";
-/** Matches the strings that look like `NULL` or like a type marker. `nameOf` escapes them with one more NUL. */
+/**
+ * Matches the application's room names that could be mistaken for this package's encoding of `null` or of a room's
+ * type. `nameOf` escapes them with one more NUL.
+ */
 const RESERVED = /^\0+(null$|types? )/;
 const DEFAULT_TEXT = /^\[object .*\]$/;
 

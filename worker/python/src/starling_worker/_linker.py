@@ -40,7 +40,7 @@ class Target(NamedTuple):
     obstacle: str | None = None
     """Why this Socket.IO server cannot be a worker, or None if it can."""
     further: str | None = None
-    """Set if the HTTP server has more Socket.IO servers.
+    """Set if the HTTP server also routes to other Socket.IO servers, which run without Starling.
 
     It is `shared` if each has a message queue or is named by `--local-server`, and otherwise `local`.
     """
@@ -79,7 +79,10 @@ def check_side_servers(servers: Iterable[Any]) -> None:
 
 
 def _needs_worker(server: Any) -> bool:
-    """Whether a server has no message queue, and `--local-server` does not name it."""
+    """Whether a server's rooms would be split between processes unless it becomes a worker.
+
+    That is so if it has no message queue, and `--local-server` does not allow the split.
+    """
     if isinstance(server.manager, (PubSubManager, AsyncPubSubManager)):
         return False
     # Check the variable first, because finding the path searches the heap.

@@ -22,7 +22,8 @@ from ._wire.fields import Json
 from ._worker import Worker
 
 _REPORT_SECONDS = 1
-# The supervisor of 0.7.0 sends only `accepted` and `drain` unless the worker announces this revision.
+# The revision of the control protocol that the worker announces. Without it, a supervisor of 0.7.0 sends only the
+# messages `accepted` and `drain`.
 _REVISION = 2
 _SERVERS = ("aiohttp", "asyncio", "gunicorn", "starling_worker", "uvicorn", "uvicorn_worker", "uvloop", "werkzeug")
 _SETTLE_SECONDS = 5

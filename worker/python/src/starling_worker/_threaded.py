@@ -346,7 +346,10 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
 
 
 def _read(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None:
-    """Reads a link. Only greenlets need a `Pacer`: they run in start order, whereas native threads are preempted."""
+    """Reads and handles a link's frames until the link ends.
+
+    With greenlets, packets are handled in batches so that other work can run. Native threads are preempted anyway.
+    """
     pacer = None if worker.application.server.async_mode == "threading" else Pacer(worker.handler_time)
     while link.failure is None and (data := stream.recv(1 << 16)):
         _advance(worker, worker.receive(link, data, pacer.limit if pacer else math.inf))

@@ -42,7 +42,8 @@ def name_of(manager: object) -> str | None:
 def obstacle(manager: object) -> str | None:
     """Why the application's client manager keeps its server from being a worker, or None.
 
-    That is so if its own classes would bypass the node, or use a name that `LocalManager` adds.
+    A custom manager class does so if a method would bypass the node, or if a member has a name that this package's
+    `LocalManager` needs.
     """
     added = {*dir(AsyncLocalManager), "_parts"} - {*dir(AsyncPubSubManager)}
     own_classes = [kind for kind in type(manager).__mro__ if not kind.__module__.startswith("socketio.")]
@@ -91,9 +92,9 @@ class Adapter:
 
     @property
     def isolates(self) -> bool:
-        """Whether `isolate` has an effect.
+        """Whether `isolate` can limit broadcasts to the clients of this process.
 
-        It has none with `recover`, because a session on another worker would miss broadcasts.
+        It cannot with `recover`, because a session that recovers on another worker would miss those broadcasts.
         """
         return self.is_plain and not self._options.recover
 
@@ -113,7 +114,7 @@ class Adapter:
         return self._mode == "keep"
 
     def isolate(self, is_on: bool) -> None:
-        """Limits broadcasts to the clients of this process, if `isolates` allows that."""
+        """Sets whether broadcasts reach only the clients of this process. Does nothing unless `isolates` is true."""
         self._manager._parts.emitter.isolate(is_on and self.isolates)
 
     def describe(self) -> Json:

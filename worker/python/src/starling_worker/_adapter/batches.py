@@ -38,7 +38,7 @@ class Collector:
                 self._flush()
 
     def close(self) -> None:
-        """Sends the frames that wait. Later ones are sent at once."""
+        """Sends the collected frames. Frames that are added later are sent at once."""
         if os.getpid() == self._pid:
             with self._lock:
                 self._is_closed = True

@@ -62,7 +62,7 @@ class Emitter:
     def isolate(self, is_on: bool) -> None:
         """Sets whether broadcasts reach only the clients of this process.
 
-        Those that the nodes store still reach all.
+        A broadcast that the nodes store, for a room's history or replay, still reaches the clients of all processes.
         """
         self._is_isolated = is_on
 
@@ -149,8 +149,8 @@ class Emitter:
                 if not callback and len(names) <= 1:
                     direct = [each for each in pending if not defer_event(each, name, packet, is_stored=for_replay)]
                 self._write(direct, payload, packet, callback, names or [""])
-                # Skip these sockets, which get the event directly. Otherwise they could get it twice, because an event
-                # for a history room can reach their node after they are admitted.
+                # Exclude the sockets whose connect handler is still running, because they get the event directly. They
+                # could get it twice otherwise: an event for a history room can reach their node after their admission.
                 skipped += [socket.sid for socket in pending]
             is_certain = for_replay or all(self._sockets.find(sid, namespace) for sid in skipped)
             target = Target(namespace, names, skipped, "" if is_certain else SKIPS_SOCKETS)

@@ -21,8 +21,8 @@ from .jobs import Operations
 
 T = TypeVar("T")
 
-# The longest wait for a node to apply a join or a leave. It is longer than a node delays a join, and frees a caller
-# that blocks the link's reader, and so cannot get the reply.
+# The longest wait for a node to confirm a join or a leave. It exceeds the time for which a node may delay a join. The
+# limit frees a caller that itself blocks the link's reader, and so could never get the confirmation.
 _APPLY_SECONDS = 4
 
 
@@ -68,8 +68,8 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
             socket = self._parts.sockets.find(sid, namespace)
             if socket and (name := room_name(room)) in socket.restored_rooms:
                 socket.restored_rooms.remove(name)
-                # Also leave the room's string name, under which a room that is not a literal, such as a UUID, was
-                # restored.
+                # Also leave the room under its string name, because a room such as a UUID object is restored as a
+                # string when a session is resumed or recovered.
                 super().basic_leave_room(sid, namespace, name)
 
     def pre_disconnect(self, sid: str, namespace: str) -> Any:

@@ -29,7 +29,8 @@ from .exchange import exchange
 
 TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
-# The timeout for a response. It exceeds a node's own timeouts for a silent peer and for a room's owner together.
+# The timeout for a node's response. It exceeds the sum of the node's own waits for a silent peer and for the node that
+# owns a room.
 _RESPONSE_SECONDS = 8
 # The shorter timeout for the first attempt if there is another address, because the node's machine may have failed.
 _FIRST_RESPONSE_SECONDS = 3
@@ -141,8 +142,8 @@ class Sender:
                 causes[address] = f"{address}: {cause}"
                 if was_open and _is_idle_close(cause):
                     continue
-                # Only a configured address can refuse for good. One that a node has listed may lead elsewhere from this
-                # host.
+                # Only a refusal at a configured address is final. An address learned from the cluster may lead to a
+                # different server from this host.
                 if isinstance(cause, _Refusal) and address in self._seeds:
                     refusal = StarlingError(cause.code, cause.message)
                 if refusal and causes.keys() >= set(self._seeds):

@@ -21,7 +21,10 @@ _sockets: set[_Socket] = set()
 
 @contextlib.contextmanager
 def private(stream: _Socket) -> Iterator[None]:
-    """Protects a socket during the block: in a forked child it is replaced with one that never has input."""
+    """Keeps a forked child from reading this socket, by replacing the child's copy with one that never has input.
+
+    This applies to forks during the `with` block.
+    """
     _sockets.add(stream)
     try:
         yield
@@ -32,7 +35,8 @@ def private(stream: _Socket) -> Iterator[None]:
 def spawn(target: Callable[..., None], *args: object) -> threading.Thread:
     """Starts a daemon thread.
 
-    If it is a greenlet that survives `fork`, it blocks for ever in the child once `target` ends.
+    Under gevent or Eventlet the thread is a greenlet, which survives `fork`. In the child it blocks for ever once
+    `target` ends.
     """
     pid = os.getpid()
 
@@ -40,8 +44,8 @@ def spawn(target: Callable[..., None], *args: object) -> threading.Thread:
         try:
             target(*args)
         finally:
-            # In a forked child, a surviving greenlet fails at the worker's lock. Block it, because ending it would
-            # raise an error in `threading`.
+            # In a forked child, `target` ends when it tries to take the worker's lock. Block the greenlet then, because
+            # ending it would raise an error in `threading`.
             if os.getpid() != pid:
                 threading.Event().wait()
 

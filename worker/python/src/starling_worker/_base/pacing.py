@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Sized
 
 _BATCH_SECONDS = 0.01
-# A batch may take this multiple of the time that other tasks have taken since the previous batch.
+# A batch of packets may take this many times as long as other tasks have taken since the previous batch.
 _SHARE = 9
 # The most client packets that a link's reader handles without queueing them, and the most in a first batch.
 _READER_PACKETS = 4
@@ -23,7 +23,8 @@ _GROWTH_MAX = 8
 class HandlerTime:
     """The time that the handlers of one event loop have taken while client packets were queued.
 
-    A caller schedules `begin`, starts the handlers' tasks, yields once, and calls `end`. Tasks run in that order.
+    To measure a batch, the caller schedules `begin`, starts the handlers' tasks, yields to the event loop once, and
+    calls `end`. This works because the loop runs tasks in the order in which they were scheduled.
     """
 
     def __init__(self) -> None:
@@ -59,7 +60,10 @@ class Pacer:
         return not was_active
 
     def batches(self, inbox: Sized) -> Iterator[int]:
-        """Yields the size of each batch. The caller schedules `HandlerTime.begin`, handles the batch, and yields."""
+        """Yields the size of each batch of packets, until the inbox is empty.
+
+        For each, the caller schedules `HandlerTime.begin`, handles that many packets, and yields to the event loop.
+        """
         handlers, self._size = self._handlers, min(self._size, _FIRST_PACKETS)
         while len(inbox) > 0:
             began, before, handlers.is_wanted = time.perf_counter(), handlers.seconds, True

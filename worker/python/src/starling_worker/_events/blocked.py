@@ -1,6 +1,6 @@
-"""Measures how long the process is blocked, by how late its sleeps between two periodic ticks end.
+"""Measures how long the process is blocked, by sleeping repeatedly and recording how late each sleep ends.
 
-The sleeps are short only while the process works, because they would cause most wake-ups of an idle process.
+An idle process sleeps for a whole periodic tick instead, because the short sleeps would cause most of its wake-ups.
 """
 
 import time
@@ -10,7 +10,8 @@ from concurrent.futures import Future
 from .._link.link import TICK_SECONDS
 from .._link.requests import new_future
 
-# The length of a short sleep. If it ends at least `_LATE_SECONDS` late, the delay counts as blocked time.
+# The length of each sleep that tests whether the process is blocked. If the sleep ends at least `_LATE_SECONDS` late,
+# the delay counts as blocked time.
 _PROBE_SECONDS = 0.05
 _LATE_SECONDS = 0.01
 # A sleep that ends this late shows that the process was busy. An idle process wakes sooner, whereas a computing thread
@@ -25,7 +26,8 @@ class BlockedTime:
         self._cpu_seconds = 0.0
         self._was_late = False
         self._work_began = 0.0
-        # Holds the future that ends the current long sleep. It is a list so that only one thread can pop the future.
+        # The future that wakes the measuring task from its long idle sleep. It is in a list so that only one thread can
+        # pop it.
         self._rest: list[Future[None]] = []
 
     def take(self) -> float:
@@ -34,7 +36,7 @@ class BlockedTime:
         return seconds
 
     def take_delayed(self) -> float:
-        """Estimates the busy seconds since the last call: each short sleep that ended late, plus all delays."""
+        """Estimates for how many seconds the process was busy since the last call, from the sleeps that ended late."""
         seconds, self._delayed_seconds = self._delayed_seconds, 0.0
         return seconds
 

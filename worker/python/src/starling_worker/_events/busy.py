@@ -8,7 +8,7 @@ import time
 
 from .._wire.fields import Json
 
-# A period with a lower utilization is not reported, so that an idle process wakes no node.
+# A measuring period with a lower event-loop utilization is not reported, so that an idle process wakes no node.
 _REPORTED_MIN = 0.02
 _MS_MAX = 2**31
 

@@ -44,20 +44,23 @@ from .restorer import Restorer
 from .shortcut import pass_event
 from .steps import SERVER_DISCONNECT, Calls, Steps
 
-# After a client has reconnected elsewhere, how long to wait for its old connection's last packets, which have usually
-# arrived long before. It must stay below the 2 s that a node waits for `EVICTED`.
+# After a client has reconnected elsewhere, how long to wait for its old connection's last packets before giving up its
+# session. It must stay below the 2 s that a node waits for the worker to confirm that (`EVICTED`).
 _EVICTION_SECONDS = 0.75
 _TRANSPORT_CLOSE = "transport close"
 
 
 @dataclass(slots=True)
 class Job:
-    """Calls into the application, which a task or thread makes in order, in `scope` and without the worker's lock."""
+    """A sequence of calls into the application.
+
+    One task or thread makes them in order, with the context variables of `scope` and without the worker's lock.
+    """
 
     calls: Calls
     scope: Scope = field(default_factory=Scope)
     shortcut: Callable[[], bool] | None = None
-    """A fast path that is called first, without the worker's lock. If it returns true, `calls` are skipped."""
+    """An optional fast path, called first and without the worker's lock. If it returns true, `calls` are skipped."""
 
 
 class _Eviction(NamedTuple):
@@ -111,8 +114,8 @@ class Dispatcher:
         elif isinstance(frame, Moved) and frame.pending:
             connection.unplaced = True
         elif isinstance(frame, Closed) and connection.snapshot:
-            # The connection closed before its node read this worker's release of it, so the node has ignored the last
-            # `SAVE`. Store the sessions for recovery instead. `MOVED` still follows.
+            # The connection closed before its node learned that this worker had released it for a move. The node has
+            # therefore ignored the sessions' last `SAVE`, so store them for recovery instead. `MOVED` still follows.
             for park in connection.snapshot.parks:
                 park()
         else:
@@ -198,8 +201,8 @@ class Dispatcher:
             eviction.link.send(outgoing.evicted(eviction.request))
 
     def _drain(self, connection: Connection) -> Calls:
-        # Disconnect handlers run under this placeholder. It identifies the emitting socket of a broadcast, and its
-        # start is too old to delay the replay of a room's stored events.
+        # Give disconnect handlers a placeholder `Handler`, so that their broadcasts can identify the emitting socket.
+        # Its start time is infinitely old, so that it never delays the replay of a room's stored events.
         current_handler.set(Handler(connection.eio_sid, start=-math.inf))
         while True:
             with self._lock:

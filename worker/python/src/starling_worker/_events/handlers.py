@@ -10,12 +10,12 @@ from .._session.connection import Connection
 from .._session.endings import Endings
 from .._session.sockets import Sockets
 
-# A handler thread starts when the connection's previous one has ended, or after this many short waits. Unlike one long
-# wait, several short ones cannot all expire while the process is paused.
+# Before starting a handler's thread, the worker waits for the connection's previous handler to end, at most `_TURNS`
+# times for `_TURN_SECONDS`. Unlike one long wait, several short ones cannot all expire while the process is paused.
 _TURNS = 5
 _TURN_SECONDS = 0.001
-# A connection that has moved here waits up to `_RESUMED_TURNS` times per event, because a busy machine delays threads.
-# It stops doing so after `_EXTRA_TURNS` additional waits in total.
+# For a connection that has moved here from another worker, a handler's thread waits for the previous handler up to
+# `_RESUMED_TURNS` times, because a busy machine delays threads. `_EXTRA_TURNS` caps these extra waits per connection.
 _RESUMED_TURNS = 100
 _EXTRA_TURNS = 2000
 
@@ -55,7 +55,7 @@ class Handlers:
             if connection.last_handler is None or connection.last_handler.wait(_TURN_SECONDS):
                 break
             connection.extra_turns += turn >= _TURNS
-            # Take the lock once, because the previous handler may be waiting for it.
+            # Acquire and release the worker's lock, so that a previous handler that is waiting for it can run first.
             with self._sockets.lock:
                 pass
         finished = None
@@ -74,7 +74,8 @@ class Handlers:
                 self._finish(connection, call)
 
         thread = self._start(run)
-        # Counting after the start is safe, because the calling task or thread reads the count only after this call.
+        # Counting the handler as running only after its thread has started is safe, because the calling task or thread
+        # reads the count only after this call.
         self._count(connection)
         return thread
 

@@ -44,7 +44,7 @@ class Restorer:
             current_stand_in.set(connection)
         additions = saved_additions(frame) if connection.unchecked else None
         is_open = yield from self._steps.open_moved(connection, additions)
-        # Wait until the id is free, because a socket can return to this worker while its disconnect handler still runs.
+        # Wait until the socket id is free, because a socket can move back here while its disconnect handler still runs.
         yield from self._steps.wait_while(lambda: sockets.is_taken(frame.sid, frame.namespace))
         with self._lock:
             if connection.closing:

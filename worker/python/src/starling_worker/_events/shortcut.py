@@ -31,7 +31,8 @@ def pass_event(server: Any, sockets: Sockets, connection: Connection, frame: Dat
         return False
     if not _only_starts_handlers(server) or connection.eio_sid in server._binary_packet:
         return False
-    # The thread that handled the connection's previous frames may still be in its context, which admits one thread.
+    # The thread that handled the connection's previous frames may still be inside the connection's `Context`, which
+    # only one thread can enter at a time.
     if not scope.lock.acquire(blocking=False):
         return False
     try:
@@ -49,7 +50,7 @@ def _only_starts_handlers(server: Any) -> bool:
     A subclass or a tracing agent can replace the methods below with code that waits.
     """
     for method in (server._handle_eio_message, server._handle_event):
-        # Check the globals, because a wrapper copies the `__module__` of the function that it wraps.
+        # Identify the method's module by its globals, because `functools.wraps` copies `__module__` to a wrapper.
         names = getattr(method.__func__, "__globals__", {}) if type(method) is MethodType else {}
         if names.get("__name__") not in _LIBRARY_MODULES:
             return False

@@ -68,7 +68,7 @@ class Statuses:
         self._handlers = other._handlers
 
     def is_busy(self) -> bool:
-        """Whether a handler is running, or a node may still accept the report that one has finished."""
+        """Whether an `online` or `offline` handler is running, or its completion can still be reported to a node."""
         return bool(self._next or (self._reports and self._links.responsive()))
 
     def on(self, event: StatusName, handler: Handler | None) -> Handler | Callable[[Handler], Handler]:
@@ -101,8 +101,8 @@ class Statuses:
     def tick(self) -> None:
         due, links = time.monotonic() - _REPEAT_SECONDS, self._links.responsive()
         for report in self._reports.values():
-            # Resend only after all nodes have replied, because a node that gets a completion report twice repeats the
-            # event.
+            # Resend the report that a status handler has finished only after all nodes have replied, because a node
+            # that gets it twice repeats the status event.
             if report.sent_at <= due and not report.unanswered:
                 self._send(report, links)
 

@@ -44,7 +44,8 @@ MOVE_REASON = "server shutting down"
 POLL_SECONDS = 0.02
 
 _HANDLER_WAIT_SECONDS = 5
-# A disconnect deletes the session, so it waits for running handlers until this long after the newest one started.
+# A disconnect deletes the session, so it first waits for the connection's running handlers. It waits at most until the
+# newest one has run for this long.
 _HEAD_START_SECONDS = 0.25
 
 _REASONS = {
@@ -158,8 +159,8 @@ class Steps:
         else:
             yield partial(server._handle_eio_message, eio_sid, frame.packet.text)
             for attachment in frame.packet.attachments:
-                # Pass an attachment only if the server expects it. After rejecting the packet, it would parse it as a
-                # new one.
+                # Pass an attachment only if the server expects one. If the server has rejected the packet, it would
+                # parse the attachment as a new packet.
                 if eio_sid in server._binary_packet:
                     yield partial(server._handle_eio_message, eio_sid, attachment)
         current_handler.reset(token)
@@ -170,7 +171,11 @@ class Steps:
     def connect(
         self, connection: Connection, sid: str, packet: Packet, claim: int | None
     ) -> Generator[Call, None, bool]:
-        """Runs the connect handler. Returns false after an exception. A `claim` number makes the socket recoverable."""
+        """Runs the connect handler, and returns false if it raises an exception.
+
+        `claim` is None unless the socket is recoverable. It then identifies the session's latest recovery, or is 0 for
+        a new session.
+        """
         server, frame = self._server, connection.restoring
         pid, packet = split_private_id(server.packet_class, packet, connection.link.recovers)
         is_recovered = frame is not None and frame.recovers

@@ -99,14 +99,14 @@ class Timings:
             self._send_to_all({"names": new})
 
     def tick(self) -> None:
-        """Once per second, sends the running times to one node, and the busy and blocked times to all."""
+        """Once per second, sends the handlers' running times to one node, and the busy and blocked times to all."""
         self._ticks += 1
         if self._ticks % _REPORT_TICKS:
             return
         self.send_new_names()
         self._faults.send_unhandled()
-        # Prefer a direct link to a tunnelled one, because its node measures this worker's queueing delay, and needs the
-        # handlers' times to name the slow event.
+        # Prefer a direct link to a tunnelled one. A directly linked node measures this worker's queueing delay, and
+        # needs the handlers' times to name the event that causes it.
         usable = (link for link in self._links if link.ready and not link.silent)
         link = min(usable, key=lambda link: link.home is not None, default=None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):

@@ -1,7 +1,7 @@
-"""Saves what the HTTP server and its middleware have changed in a handshake, for the client's next worker.
+"""Saves what the HTTP server and its middleware have changed in a handshake, for the worker to which the client moves.
 
-That worker then need not run the middleware again, which could spend a one-time ticket. It has the handshake itself, so
-unchanged credentials are not saved.
+That worker then need not run the middleware again, which could reuse a one-time token. Unchanged parts such as the
+credentials are not saved, because that worker also receives the original handshake.
 """
 
 from collections.abc import Callable, Mapping

@@ -17,8 +17,8 @@ from .._wire.environ import TICKET, opens_websocket
 from .findings import has_middleware
 from .replay import ORIGIN_CHECKED, Headers, Replay
 
-# The response header for a replayed handshake that has reached another process on the same port. Its value is the
-# ticket: the random id of that handshake.
+# The response header that shows that a replayed handshake has reached Engine.IO in another process on the same port.
+# Its value is the random id of that handshake.
 SIBLING_HEADER = "starling-arrived"
 _DIRECT_CLIENT = "This server runs behind Starling. Connect to a Starling node."
 
@@ -65,10 +65,10 @@ class Arrivals:
         return await response if inspect.isawaitable(response) else response
 
     def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
-        """Replaces `eio._cors_allowed_origins`.
+        """Replaces `eio._cors_allowed_origins`, to allow for a node's own origin check on a replayed handshake.
 
-        The prefix of a replayed handshake's id states whether the node has checked the origin, so that another process
-        on the same port knows that too.
+        A prefix of the handshake's random id (its ticket) shows whether the node has checked the origin. Unlike local
+        state, the prefix also reaches another process on the same port.
         """
         ticket = environ.get(TICKET, "")
         if ticket.startswith(ORIGIN_CHECKED):
@@ -79,10 +79,10 @@ class Arrivals:
         return self.origins(environ, node_has_checked=False)
 
     def cors_headers(self, environ: dict[str, Any]) -> Any:
-        """Replaces `eio._cors_headers`, to record that Engine.IO has decided about a replayed handshake.
+        """Replaces `eio._cors_headers`, to record that Engine.IO has accepted or refused a replayed handshake.
 
-        Engine.IO calls it before each response. The response alone would not do, because Tornado drops a refusal after
-        an upgrade.
+        Engine.IO calls this before each response. The response itself is not a reliable sign, because Tornado drops a
+        refusal that follows a WebSocket upgrade.
         """
         if replay := self._expected.get(environ.get(TICKET, "")):
             replay.is_decided = True
@@ -105,7 +105,7 @@ class Arrivals:
     def cookie(self, sid: str) -> Headers:
         """The `Set-Cookie` header for Engine.IO's `cookie` option.
 
-        It has the id that the application knows, which a client cannot use to open a session.
+        It contains the application's id for the connection, `sid`. A client cannot open a session with that id.
         """
         if not (option := self._eio.cookie):
             return []

@@ -20,11 +20,12 @@ from uuid import UUID
 from .._wire.environ import AIOHTTP
 from . import additions
 
-# How many levels deep class instances are still read for a request's digest. The limit is low because such objects
-# refer to pools and caches.
+# The nesting depth up to which class instances on a request are included in the request's digest. The limit is low
+# because such objects refer to pools and caches.
 _CLASS_DEPTH = 2
 _PLAIN_DEPTH = 8
-# The most nested values that are read for one property of the request. A larger property never compares as equal.
+# The most nested values that are hashed for one property of a handshake's request. A larger property counts as
+# different on every instance, so the session does not move.
 _MAX_VALUES = 10_000
 # The most request properties that get a digest each. With more, only the overall digest is sent, because the handshake
 # must fit into one frame between nodes.
@@ -32,7 +33,8 @@ _MAX_PROPERTIES = 100
 _MAX_NAME_LENGTH = 100
 # The length of one property's digest in hexadecimal digits: 128 bits.
 _PROPERTY_DIGEST_LENGTH = 32
-# The prefix of a property's name, by the part of the environ that has it. Any other part uses its own name and a dot.
+# The prefix of a request property's name among the digests, by the part of the environ that contains the property. Any
+# other part, such as the ASGI scope, uses its own name and a dot.
 _PREFIXES = {"environ": "", AIOHTTP: "request."}
 _SCALARS = (type(None), bool, int, float, str, bytes, Decimal, UUID)
 # The entries that the digest skips, because they describe this process's HTTP server or the worker's connection to it.
@@ -45,8 +47,8 @@ _PASSING = (
     *("fastapi.applications.", "fastapi.routing.", "fastapi.middleware.", "aiohttp.web_app.", "aiohttp_cors."),
     "starling_worker.",
 )
-# The modules of HTTP servers, at which the search of the call stack for middleware ends. Tornado is not listed, because
-# a handler's `prepare` check has already left the stack when Engine.IO gets the request.
+# The modules of HTTP servers. The search of the call stack for middleware stops at them. Tornado is left out so that it
+# always counts as having middleware: a check in its `prepare` method has left the stack before Engine.IO runs.
 _SERVERS = (
     *("uvicorn.", "gunicorn.", "werkzeug.serving.", "aiohttp.web_protocol."),
     *("gevent.pywsgi.", "geventwebsocket.", "eventlet.wsgi."),
@@ -60,7 +62,7 @@ class Findings(NamedTuple):
     once: bool = False
     """Whether a check of the request would run only once per session without Starling, as a connect handler does."""
     properties: dict[str, str] | None = None
-    """A digest for each property of the request. Together they cover all that `digest` does."""
+    """A digest for each property of the request. Any difference in the overall `digest` shows in one of these."""
 
 
 def has_middleware() -> bool:

@@ -46,7 +46,10 @@ class Accepted:
     environ: dict[str, Any]
     headers: Headers = field(default_factory=list)
     additions: str | None = None
-    """The middleware's saved changes to the request. If the client moves, its next worker applies them instead."""
+    """What the middleware has changed in the request, encoded.
+
+    If the client moves to another worker, that worker applies these changes instead of running the middleware again.
+    """
     findings: Findings = field(default_factory=Findings)
 
 
@@ -72,8 +75,8 @@ class Guards:
         middleware, which then does not run again.
         """
         while self._site.may_get_server() or len(self.arrivals) >= _MAX_REPLAYS:
-            # Give up on an ended connection, unless it is moving here: it may then still have events for the
-            # application.
+            # Give up if the connection has ended meanwhile. One that is moving here from another worker is an
+            # exception, because it may still have events for the application.
             if connection.ended and not request.get("resumed"):
                 return _UNAVAILABLE
             yield partial(self._server.sleep, _POLL_SECONDS)
@@ -113,8 +116,8 @@ class Guards:
         if self._has_arrived:
             return refusal
         is_mounted = self._site.is_mounted()
-        # The refusal is final if the request went to the right server. Without `starling start`, a server with no route
-        # to Socket.IO may be an unrelated one, such as for a health check.
+        # Treat the HTTP server's response as a refusal only if it is the server that hosts Socket.IO. Without
+        # `starling start`, a server with no known route to Socket.IO may be unrelated, such as one for a health check.
         if is_mounted and (self._options.supervised or isinstance(to, int) or to.route):
             if response.status == 404 and not self._options.supervised:
                 self._notices.count("The HTTP server replies 404 to a handshake: pass the full path to use_starling")

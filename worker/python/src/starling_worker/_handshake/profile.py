@@ -70,7 +70,7 @@ class Profiler:
             profile["replays"] = True
         if self._is_supervised and site.has_peer:
             profile["peer_token"] = peer.TOKEN
-        # The flag stays set, because a signal handler may remove itself when it runs.
+        # Remember that the application has had a SIGTERM handler, because the handler may remove itself when it runs.
         self._handles_signal |= self._is_supervised and signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
         if self._handles_signal and not self._is_closing:
             profile["serves_after_signal"] = True
@@ -83,8 +83,8 @@ class Profiler:
         """
         eio = self._server.eio
         origins = eio.cors_allowed_origins
-        # The node allows all origins if the option is a function, which the worker applies itself, or an empty list,
-        # which turns Engine.IO's check off.
+        # Let the node allow all origins if `cors_allowed_origins` is a function, because the worker calls that itself.
+        # Do the same for an empty list, which turns Engine.IO's check off.
         origins = [] if origins is None else ["*"] if callable(origins) or origins == [] else as_list(origins)
         # The node needs the transports only to refuse upgrades, which the application never sees.
         transports = {} if "websocket" in eio.transports else {"transports": list(eio.transports)}
@@ -144,8 +144,8 @@ class Profiler:
             self._is_set_up = True
             self._site.search_mounts()
             self._compare_paths()
-            # Also require the framework to be imported, because python-socketio selects these modes even if it is not
-            # used.
+            # Warn if the path is unknown under Sanic or Tornado. Check that the framework is imported too, because
+            # python-socketio can select its `async_mode` even if the application does not use it.
             is_hidden = self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}
             if is_hidden and self._site.path is None and not self._is_supervised:
                 self._notices.once(_UNKNOWN_PATH)

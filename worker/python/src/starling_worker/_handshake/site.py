@@ -60,10 +60,7 @@ class Site:
 
     @property
     def path(self) -> str | None:
-        """The path of the Socket.IO server.
-
-        If it was detected and not configured, it lacks a framework's mount prefix.
-        """
+        """The URL path of the Socket.IO server. Unless it was configured, it lacks a framework's mount prefix."""
         return self._application.path or self._mounts.path
 
     @property
@@ -159,7 +156,8 @@ class Site:
         # Check whether an unsupported HTTP server listens on `http_port`. Skip that under `starling start`, where a
         # supported server gets the port a moment before it runs there.
         if port and not (self._needs_pages or self._has_peer or self._has_port or self._finder.is_starting()):
-            # Check again afterwards, because a supported server can begin to listen on another thread meanwhile.
+            # Look for a supported HTTP server again after testing the port, because one can begin to listen on another
+            # thread meanwhile.
             is_own = ports.is_in_this_process(port) and ports.is_open(port)
             self._has_port = is_own and not (self._finder.is_starting() or self._finder.pages_have_peer())
         destination = self.destination()
@@ -172,9 +170,9 @@ class Site:
             self._report_guards(destination)
 
     def _mark_descendants(self) -> None:
-        """Sets the variable by which child processes recognize that this process serves the application.
+        """Sets the environment variable by which child processes recognize that this process serves the application.
 
-        A process with only an unrelated HTTP server does not, because it may start workers that have none.
+        It is not set if this process has only an unrelated HTTP server, because its children may be the real workers.
         """
         if self._needs_pages or self.is_mounted():
             os.environ[ports.OWNER] = str(os.getpid())

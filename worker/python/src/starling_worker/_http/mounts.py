@@ -18,7 +18,7 @@ from .._launch import records
 
 _WRAPPERS = (engineio.ASGIApp, engineio.WSGIApp)
 _SERVERS = (socketio.Server, socketio.AsyncServer)
-# The types that the search of the heap does not enter, because through them everything refers to everything else.
+# The types at which the heap search for a mounted Socket.IO server stops, because they refer to almost everything.
 _HUBS = (ModuleType, CodeType, FrameType, logging.Logger, threading.Thread, asyncio.AbstractEventLoop, asyncio.Future)
 _MAX_OBJECTS = 200_000
 _MAX_REFERENCES = 10_000
@@ -125,7 +125,8 @@ def _references(item: Any) -> list[Any]:
     if issubclass(kind, (*_HUBS, *_SERVERS, getattr(sys.modules.get("flask_socketio"), "SocketIO", ()))):
         return []
     if str(kind.__module__).startswith("starling_worker."):
-        # Of this package's objects, follow only the ASGI middleware's `app`: a worker refers to every HTTP server.
+        # Of this package's own objects, follow only the ASGI middleware's `app`. The others would give false routes,
+        # because a worker refers to every HTTP server.
         return [getattr(item, "app", None)]
     if kind is FunctionType:
         named = [item.__globals__.get(name) for name in item.__code__.co_names]

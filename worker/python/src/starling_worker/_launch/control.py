@@ -75,9 +75,9 @@ def is_declared_local(path: str) -> bool:
 
 
 def report_variables() -> None:
-    """Reports the `STARLING_` variables that the process has loaded itself.
+    """Reports to the supervisor the `STARLING_` variables that the process has loaded itself, as from a `.env` file.
 
-    Exits if one is a setting that the node lacks.
+    Exits if one is a node setting, because the node has not received it.
     """
     if names := variables.loaded():
         exit_if_refused(_request({"variables": names}))
@@ -105,8 +105,8 @@ def place(server: Facts) -> Verdict:
     report_variables()
     if reply := _request({"place": server._asdict()}):
         return Verdict(*reply.split(" ", 1))
-    # The supervisor has ended. Still choose `worker` for a server that could be one, so that its `listen` fails and it
-    # does not run without Starling.
+    # The supervisor has ended, so decide here. A server that could be a worker still gets the verdict `worker`, so that
+    # its `listen` fails instead of silently serving clients without Starling.
     is_able = server.socket_io == "visible" and not server.obstacle
     return Verdict("worker" if is_able else "aside", server.obstacle or "")
 

@@ -38,7 +38,10 @@ class Verdict(NamedTuple):
     kind: str
     """The supervisor's decision about an HTTP server.
 
-    `worker`: it becomes a worker. `wait`: the node takes its address until it leads to Socket.IO. `aside`: it listens
-    by itself. `test`: as `aside`, but it gets test handshakes. `stock`: the application runs without Starling.
+    `worker`: its Socket.IO server becomes a worker.
+    `wait`: the node takes its address, and waits for the application to mount Socket.IO on it.
+    `aside`: it listens at its own address.
+    `test`: as `aside`, but it is sent a handshake to find out whether it leads to Socket.IO.
+    `stock`: the application runs without Starling.
     """
     reason: str = ""

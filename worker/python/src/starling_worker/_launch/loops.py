@@ -121,7 +121,7 @@ async def _start(front: Callable[[], Front], starting: Any) -> None:
 
 def _front_of(protocol_factory: object, options: dict[str, Any]) -> Front | None:
     describe = _starting.get()
-    # An old Uvicorn passes its protocol class instead of a function of its own.
+    # Detect Uvicorn before 0.21, which passes a partial of its protocol class instead of a factory function.
     if describe and isinstance(protocol_factory, functools.partial) and "server_state" in protocol_factory.keywords:
         return describe()._replace(obstacle=too_old("Uvicorn", "0.21"))
     if not describe or getattr(protocol_factory, "__module__", None) not in ("uvicorn.server", "aiohttp.web_server"):

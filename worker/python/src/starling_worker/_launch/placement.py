@@ -159,7 +159,7 @@ class Placement:
         waiting, taken = self._waiting, self._taken
         target = taken.target if taken and self._is_late else waiting and waiting.server.find()
         if not target or target.obstacle or target.server.eio is not eio:
-            # A client of a second Socket.IO server is no reason for this process to give up becoming a worker.
+            # Give up becoming a worker, unless the client only belongs to a second Socket.IO server of this process.
             if not target or target.obstacle or not target.further:
                 self.decline((target and target.obstacle) or UNKNOWN_SERVER)
             return True
@@ -238,7 +238,7 @@ class Placement:
         # Search the heap for mounts only if the supervisor requires a worker: it is slow, and otherwise unused.
         is_searched = is_main and records.servers and not self._stock_reason and control.needs_worker()
         hidden = sys.modules[_LINKER].hidden_paths(front.server) if is_searched else ()
-        # If Socket.IO is mounted already, it probably belongs to another HTTP server.
+        # Do not wait for this server to get Socket.IO if that is mounted already, probably on another HTTP server.
         is_free = not (front.obstacle or self._stock_reason or self._waiting or (records.paths and not is_private))
         server = Facts.of(front.name, [address.port for address in addresses])._replace(
             socket_io="hidden" if hidden else "absent",

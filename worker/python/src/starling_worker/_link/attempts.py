@@ -14,14 +14,15 @@ from .._base.options import Address
 from .carrier import CarriedLink, Carrier
 from .link import Link
 
-# How long an attempt waits for the link to this instance's own node to return before it dials over TCP instead.
+# How long to wait for the link to this instance's own node, which tunnels the links to other nodes, to be restored.
+# After that, another node is dialled over TCP instead.
 _HOME_TICKS = 4
 # The time between attempts to tunnel through this instance's node (over QUIC) while the TCP dial has not connected.
 _CARRY_AGAIN_TICKS = 2
 # The time between dials over TCP while a node's tunnelled link is stalled.
 _PROBE_AGAIN_TICKS = 4
-# How long a tunnelled link must stay stalled after TCP has connected. A node that was only paused responds on both
-# within this time. It is two ticks because the first may be short.
+# How long a tunnelled link must stay stalled after a TCP connection to its node has opened, before TCP replaces it. A
+# node that was only paused responds on both within this time. It is two ticks because the first may be short.
 _CONFIRM_TICKS = 2
 
 OpenSocket = Callable[[Address], Link]
@@ -57,8 +58,8 @@ class Attempt(_Dial):
         """Returns the outcome once there is one: a link that awaits its `HELLO`, or one that has failed."""
         carried, direct = self._carried, self._direct
         if carried and not carried.failure:
-            # Wait for buffer space, because all tunnelled links share one socket, which their resent frames must not
-            # fill.
+            # Use the tunnel only once the link to this instance's node has buffer space. All tunnels share that link,
+            # and the operations that are resent on a new tunnel must not overflow it.
             return carried if carried.accepted and carried.home.has_room else None
         if direct and direct.failure:
             if carried and carried.failure:

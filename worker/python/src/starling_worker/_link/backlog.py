@@ -17,11 +17,12 @@ _MAX_BYTES = 32 << 20
 _SEGMENT_BYTES = 64 << 10
 # How long operations are kept for a node that has no link: 30 s of the worker's running time.
 _ABSENT_TICKS = 120
-# For how much longer the worker records, for such a node, which rooms the dropped operations addressed: 5 min.
+# For how long (5 min) after it stops keeping operations for a node without a link the worker still records which rooms
+# the dropped operations addressed. If the node reconnects, it then closes only those rooms' connections.
 _RECORD_TICKS = 1200
 _MAX_NOTICE_BYTES = 4 << 20
-# Nodes confirm operations only once a second, because that wakes them and the worker. While the backlog exceeds
-# `_CONFIRM_SHARE` of its size limit, they do so at every tick.
+# The worker requests confirmations of its operations only once a second, because each wakes it and the nodes. While the
+# backlog exceeds `_CONFIRM_SHARE` of its size limit, it requests them at every tick.
 _CONFIRM_TICKS = 4
 _CONFIRM_SHARE = 1 / 64
 
@@ -31,7 +32,7 @@ class Mark(NamedTuple):
 
     last: int = 0
     shared: int = 0
-    """The number of the last operation that every node records."""
+    """The sequence number of the last operation that every node records, unlike an emit to one socket."""
     visible: int = 0
     """The number of the last operation that a connected client of another worker could miss."""
 
@@ -75,7 +76,7 @@ class Backlog:
     def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool, stamp: bytes = b"") -> None:
         """Stores an operation for resending.
 
-        One issued before any node is known is dropped, as it concerns no client.
+        It is dropped instead if no node is known yet, because it then concerns no client.
         """
         self._last = position
         if shared:
@@ -116,10 +117,11 @@ class Backlog:
             self.unlinked(node)
 
     def linked(self, node: object, dialed: Mark, stamp: bytes = b"") -> tuple[Json, bytes]:
-        """Returns the `backlog` key of a new link's `HELLO`, and the frames to resend after it.
+        """Returns the `backlog` field of a new link's `HELLO`, and the unconfirmed frames to resend after it.
 
-        The link has already buffered the frames after `dialed`. `stamp` is an `AFTER` frame that replaces the ordering
-        constraints of dropped operations.
+        `dialed` is the position at which the link was created: later frames are in its buffer already. `stamp` is an
+        `AFTER` frame, which lists the other workers' bulk operations that the node must apply first. It is sent if the
+        backlog has dropped frames that the node lacks, as those may have included earlier `AFTER` frames.
         """
         confirmed, dropped = self._confirmed_by(node), min(self._dropped, dialed)
         self._receivers[node] = _Receiver(confirmed, math.inf)
@@ -157,9 +159,9 @@ class Backlog:
         self.seal()
 
     def _is_missed(self, end: Mark) -> bool:
-        """Whether a node that may still return lacks operations up to `end`.
+        """Whether a node that may still reconnect has not confirmed the operations up to `end`.
 
-        While the worker has at most one link, it may itself be partitioned, so it expects every node to return.
+        While the worker has at most one link, it may itself be partitioned, so it expects every node to reconnect.
         """
         lacking = (each for each in self._receivers.values() if each.confirmed.last < end.visible)
         return any(self._ticks <= max(each.until, self._cut_off_at) + _RECORD_TICKS for each in lacking)

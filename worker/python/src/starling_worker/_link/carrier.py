@@ -22,7 +22,7 @@ _OVERFLOW = 2
 class CarriedLink(Link):
     """A link that is tunnelled through this instance's own node.
 
-    `accepted` is set once that node has opened the tunnel. Nothing may be sent before `greet`.
+    `accepted` is set once that node has opened the tunnel. Nothing may be sent before `greet` has sent `HELLO`.
     """
 
     def __init__(self, home: Link, number: int, node: int, address: Address, options: Options) -> None:

@@ -50,7 +50,7 @@ class Connector:
         return True
 
     def awaited(self) -> list[Address]:
-        """The addresses whose connection attempts are recent enough to be worth waiting for."""
+        """The addresses of the nodes that are being dialled, unless the attempt has taken too long to keep waiting."""
         return [address for address, attempt in self._attempts.items() if attempt.ticks <= AVOID_TICKS]
 
     def receive(self, envelope: Envelope) -> CarriedLink | None:

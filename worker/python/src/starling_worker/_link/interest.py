@@ -1,6 +1,6 @@
-"""The rooms that may have members on one node, as hash buckets.
+"""Tracks which rooms may have members on one node, as hash buckets of the rooms' names.
 
-A wrong entry only delays a broadcast to that node a little, or costs an extra write.
+Errors are harmless: a missing bucket only delays a broadcast to that node a little, and a surplus one costs a write.
 """
 
 from collections.abc import Collection, Iterable

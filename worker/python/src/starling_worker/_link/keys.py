@@ -22,7 +22,7 @@ class Hold:
     key: str
     claims: int = 0
     number: int | None = None
-    """The number with which a node first granted the routing key to this worker. None until then."""
+    """The number of the grant with which a node first assigned the routing key to this worker. None until then."""
     vacates: list[tuple[Link, Vacate]] = field(default_factory=list)
     """The nodes' unanswered requests to give up the key.
 

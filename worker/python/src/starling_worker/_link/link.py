@@ -17,7 +17,7 @@ _PING_TICKS = 8
 _SILENCE_TICKS = 40
 # Requests avoid a node that has been silent for more ticks than this. A node normally sends PING every 250 ms.
 AVOID_TICKS = 6
-# A node that announces a longer PING interval is avoided only after it has missed this many pings.
+# If a node announces a longer PING interval, requests avoid it only after it has missed this many pings.
 _AVOID_PINGS = 3
 
 _WINDOW = 4 << 20
@@ -37,14 +37,14 @@ def hold_seconds(nodes: int) -> float:
 
 
 class Link:
-    """The state of one link to a node. Frames are buffered until the upgrade is complete and the link has a `hello`.
+    """The state of one link to a node. Frames are buffered until the HTTP upgrade is complete and `HELLO` is available.
 
-    The driver, which performs the I/O, sets `on_output` and `on_failure`, and reports the end of the link to the worker
-    exactly once. After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or
-    the next call.
+    The link performs no I/O. Its driver (`_asyncio` or `_threaded`) sets `on_output` and `on_failure`, and reports the
+    link's end to the worker exactly once. After `on_output`, the driver writes at once if `urgent` is set, and
+    otherwise after `hold` seconds or at the next `on_output`.
 
     `on_upgrade` receives the node's number, and can raise an error to end the link before `HELLO`. `backlog_for` then
-    returns the `backlog` of `HELLO` for that node, and the frames that are resent.
+    returns the `backlog` field of `HELLO` for that node, and the frames to resend.
     """
 
     def __init__(self, address: Address, options: Options, hello: Json | None = None) -> None:
@@ -62,9 +62,9 @@ class Link:
         self.takes_seen = False
         self.has_had_clients = False
         self.orders_removals = False
-        """Whether the node delays an operation until it has applied the bulk operations that `AFTER` lists.
+        """Whether the node can delay an operation until it has applied other workers' joins, leaves and disconnects.
 
-        A node of 0.7.0 does not.
+        The worker lists those bulk operations in an `AFTER` frame. A node of 0.7.0 does not support this.
         """
         self.takes_values = False
         """Whether the node supports `RETAIN` and `AWAIT_REPLAY_SINCE`, for retained events.
@@ -74,7 +74,7 @@ class Link:
         self.is_to_own_node = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()
-        """The frames that have been read, and wait for a later batch."""
+        """The frames received from the node that are not handled yet, because client packets are handled in batches."""
         self.urgent = True
         self.hold = 0.0
         self.changes = 0

@@ -31,7 +31,7 @@ from .requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 
 log = logging.getLogger("starling_worker")
 
-# An upper bound on how long a node delays later operations while it stores an event.
+# An upper bound on how long a node delays this worker's later operations while it stores a broadcast.
 _HELD_SECONDS = 5
 
 _UNLINKED = (
@@ -55,15 +55,15 @@ class Links:
         self.removals = Removals()
         self._published_at = -math.inf
         self._position = 0
-        # The sequence numbers of the last frame for all nodes, and of the last such frame that a connected client could
-        # miss.
+        # The sequence numbers of the last frame for all nodes (`_shared`), and of the last such frame that a connected
+        # client of another worker could miss (`_visible`).
         self._shared = 0
         self._visible = 0
         self._published = 0
         self._emitted = 0
         self._backlog = Backlog(options.max_buffer)
-        # The links whose nodes can be sent a `SYNC` to confirm operations: they have listed the cluster, and have none
-        # pending.
+        # The links on which the worker may request a confirmation of its operations (`SYNC`): their node has sent the
+        # cluster's node list, and no such request is pending.
         self._confirmable: set[Link] = set()
         # The nodes in the most recent cluster list, without those that have shut down.
         self._members: set[object] = set()
@@ -83,8 +83,8 @@ class Links:
     def add(self, link: Link, peers: Iterable[str] = (), profile: Json | None = None, closing: bool = False) -> Link:
         """Sends `HELLO` on a new link, and adds it to the links that get every later operation."""
         if self._emitted > self._shared:
-            # Send a `PARK` that names no socket, because a node delivers a resent `EMIT` only if an operation for all
-            # nodes follows it.
+            # A node delivers a resent emit to one socket only if an operation for all nodes follows it. So send one
+            # that has no effect: a `PARK` that names no socket.
             self.send_park(outgoing.park("/", "", 0, 0, 0, b""))
         hello = {
             "id": self.id,
@@ -138,7 +138,8 @@ class Links:
         self._forget_rules()
         for node in self._members:
             self._backlog.listed(node)
-        # Request confirmations only now that all nodes are known. Earlier ones would drop operations that others need.
+        # Request confirmations from this node only now that all nodes are known. An earlier confirmation would drop
+        # operations from the resend backlog that the other nodes still need.
         self._confirmable.add(link)
         self._submit_waiting()
 
@@ -202,9 +203,9 @@ class Links:
         return flushed
 
     def share(self, frames: bytes, skipped: Link | None = None) -> Sequence[Link]:
-        """Sends `frames` once for all links that this instance's node serves.
+        """Sends `frames` once to this instance's node, for itself and for all nodes whose links it tunnels.
 
-        Returns the links on which the caller must send.
+        Returns the remaining links, on which the caller must send the frames. `skipped` gets nothing.
         """
         return self._fanout.share(frames, skipped)
 
@@ -219,10 +220,11 @@ class Links:
             link.send(numbered, hold)
 
     def send_local(self, frame: bytes, rooms: Iterable[str]) -> None:
-        """Sends a broadcast for this worker's sockets.
+        """Sends a broadcast that is meant only for this worker's sockets.
 
-        If they are all on one node and end with its link, the frame would never be resent, so it gets no sequence
-        number. It does get one if an `AFTER` frame must precede it, because that frame has to stay in the backlog.
+        It skips the sequence number and the resend backlog if those sockets are all on one node and cannot outlive its
+        link. The exception is a broadcast that must follow another worker's bulk operation, because the `AFTER` frame
+        that states this order has to stay in the backlog.
         """
         links = [link for link in self._links if link.has_had_clients]
         if self.keeps_sessions or self.removals.is_stamp_due or len(links) > 1:
@@ -249,18 +251,19 @@ class Links:
     def share_removal(self, link: Link, namespace: str, sid: str) -> None:
         """Keeps other workers' events from overtaking a socket's leave or disconnect. Call it after that change.
 
-        It sends a bulk leave of no rooms. That changes nothing, but the nodes announce it to the workers, whose later
-        events then wait for it.
+        It sends a bulk leave of no rooms. That changes nothing, but the nodes announce every bulk leave to all workers,
+        and apply those workers' later events only after it.
         """
-        # This process's own node applies the change before any peer sees its effects, unless a stored event delays it.
+        # The node that started this process applies the socket's change before other workers can react to it, unless it
+        # is still storing an earlier broadcast of this worker.
         may_be_late = not link.is_to_own_node or time.monotonic() - self._published_at < _HELD_SECONDS
         if may_be_late and link.orders_removals and len(self._members) > 1:
             self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
 
     def send_park(self, frame: bytes) -> None:
-        """Sends an operation such as `PARK` to all nodes.
+        """Sends all nodes an operation whose loss would affect no connected client of another worker.
 
-        Its loss would affect no connected client of another worker.
+        An example is `PARK`, which stores a session for recovery.
         """
         self._shared = self._position = self._position + 1
         self._backlog.keep(self._position, frame, shared=True, visible=False)
@@ -276,7 +279,7 @@ class Links:
             self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)
 
     def retain(self, to: Target, packet: Packet, is_value: bool) -> None:
-        """Updates the rooms' retained event (the one sent at every join) after a broadcast that was not a `PUBLISH`.
+        """Updates the rooms' retained event (the one sent at every join) after a broadcast that the nodes do not store.
 
         With `is_value`, `packet` becomes the retained event; otherwise the node deletes the current one.
         """
@@ -378,9 +381,9 @@ class Links:
             self._submit(number, to, flags | outgoing.RESUBMIT, packet)
 
     def _next_position(self, frame: bytes) -> bytes:
-        """Numbers an operation and keeps it for resending.
+        """Assigns an operation its sequence number, and keeps it for resending.
 
-        Returns the frame with its number, which must precede it on every link.
+        Returns a frame with that number, which must precede the operation on every link.
         """
         is_unlinked = not any(link.ready for link in self._links) and not self._is_keeping()
         if is_unlinked and not self._was_unlinked:
@@ -421,8 +424,8 @@ class Links:
         """
         number = self._position + 1
         marker = outgoing.publish(0, number, to, flags, packet)
-        # Submit earlier waiting events now: they must be stored first, and no frame may separate this one from its
-        # number.
+        # First submit the events that were waiting for a link. They must be stored before this one, and sending them
+        # later would separate this event from the frame with its sequence number.
         if self._unsubmitted and self.preferred():
             self._submit_waiting()
         position = self._next_position(marker)

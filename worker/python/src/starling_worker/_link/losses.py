@@ -2,7 +2,7 @@
 
 A node that has missed those operations then closes the connections of only those rooms' members.
 
-Invariant: every dropped operation after the position `after` shows here, if another worker's client could miss it.
+Invariant: the record covers every dropped operation after number `_after` that another worker's client could miss.
 """
 
 from statistics import median_low

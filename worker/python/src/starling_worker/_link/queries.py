@@ -21,8 +21,8 @@ from .link import TICK_SECONDS, Link
 from .links import Links
 from .requests import Until, new_future
 
-# The ages at which an unanswered query is also sent to one more node. At the first, it stops waiting for the nodes to
-# confirm this worker's changes.
+# The ages at which an unanswered `count` or `presence` query is also sent to one more node. From the first age on, the
+# query no longer waits for the nodes to confirm this worker's room changes.
 _RETRY_TICKS = (3, 5)
 _DEADLINE_TICKS = 7
 # The longest that the queried node waits for the other nodes' results.
@@ -36,7 +36,11 @@ _MAX_PER_LINK = 48
 
 @dataclass(slots=True)
 class _Progress:
-    """For one link: how many room changes a `SYNC` was sent for, how many are confirmed, and its unanswered queries."""
+    """The query state of one link.
+
+    `requested` and `confirmed` count the worker's room changes whose confirmation it has requested from the node, and
+    has received. `queries` counts the unanswered queries.
+    """
 
     requested: int = 0
     confirmed: int = 0
@@ -101,7 +105,8 @@ class Queries:
     def _next_due(self) -> _Call | None:
         """The next waiting query that may start.
 
-        One that equals a running query waits for it, at most until the next tick, so that more calls can share it.
+        A query that is identical to a running one is held back, at most until the next tick, so that further identical
+        calls can share its result.
         """
         for call in self._waiting.values():
             if self._age(call) or all(each.query != call.query for each in self._running):

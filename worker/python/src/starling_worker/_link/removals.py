@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from .._wire import outgoing
 
-# For how long another worker's bulk join, leave or disconnect is still listed to a new link, as on the nodes.
+# For how long (as on the nodes) the worker remembers another worker's bulk join, leave or disconnect. Until then, it
+# lists that operation on each new link, so that the node applies it before this worker's operations.
 _NAMED_SECONDS = 600
 _MAX_SENDERS = 1024
 
@@ -54,9 +55,9 @@ class Removals:
         return self._since(stamped) if stamped < self._version else b""
 
     def whole_stamp(self) -> bytes:
-        """Returns an `AFTER` frame of all recently announced bulk operations.
+        """Returns the `AFTER` frame for a new link, which did not get the earlier ones.
 
-        On a new link it replaces the earlier ones.
+        It makes the node first apply all recent bulk joins, leaves and disconnects of other workers and emitters.
         """
         oldest = time.monotonic() - _NAMED_SECONDS
         self._latest = {sender: each for sender, each in self._latest.items() if each.noted_at >= oldest}

@@ -17,7 +17,8 @@ OnAck = Callable[[Packet], object]
 
 # How long a broadcast's acks are awaited. python-socketio would wait for ever, but a node needs a limit.
 ACK_SECONDS = 600
-# How long an expected ack prevents the replacement of a link: the default timeout of `call`. Later acks are rare.
+# For how long after an event with an ack no TCP link is replaced with a tunnel, which could lose the ack. It is the
+# default timeout of python-socketio's `call`, so later acks are rare.
 _PROMPT_ACK_SECONDS = 60
 
 LINK_LOST = "link_lost"
@@ -77,7 +78,7 @@ class Requests:
             waiting[0](outcome)
 
     def abandon(self, link: Link, reached: Until) -> None:
-        """Fails the link's pending requests whose `until` is at most `reached`, in the order of issue."""
+        """Fails the link's pending requests that give up at the stage `reached` or earlier, in the order of issue."""
         for key in [key for key, (_, until) in self._replies.items() if key[0] is link and until <= reached]:
             on_reply, _ = self._replies.pop(key)
             on_reply(StarlingError(LINK_LOST, f"the node at {link.address} did not reply"))

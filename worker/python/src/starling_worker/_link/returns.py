@@ -18,9 +18,10 @@ from .links import Links
 # up to about 4 min, each time such a tunnel soon falls back to TCP again.
 _FIRST_WAIT_TICKS = 4
 _MAX_WAIT_TICKS = 1024
-# A tunnelled link that has not fallen back to TCP for this long (1 min) counts as stable, which resets that delay.
+# If a tunnelled link has not fallen back to TCP for this long (1 min), the backoff for replacing that node's TCP link
+# with a tunnel starts from the beginning again.
 _STABLE_TICKS = 240
-# Each dial that fails adds a second to the time before the next, up to 10 s.
+# The backoff for opening a tunnel to a node: each failed dial adds a second, up to 10 s.
 _RETRY_TICKS = 4
 _MAX_RETRY_TICKS = 40
 
@@ -29,7 +30,7 @@ _MAX_RETRY_TICKS = 40
 class _Attempt:
     wait: int
     due: int
-    """The tick of the next dial."""
+    """The timer tick at which to try again to open a tunnel that replaces the TCP link."""
     failures: int = 0
 
 
@@ -58,7 +59,7 @@ class Returns:
                 self._dials[link] = carrier.dial(link.reached, link.address), attempt
 
     def advance(self) -> None:
-        """Handles each finished dial: replaces the TCP link, or schedules another attempt."""
+        """Handles each finished attempt to open a tunnel: replaces the TCP link with it, or schedules a retry."""
         for link, (carried, attempt) in [*self._dials.items()]:
             if not (carried.accepted or carried.failure):
                 continue

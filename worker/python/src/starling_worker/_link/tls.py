@@ -33,9 +33,9 @@ def context_at(address: Address, configured: ssl.SSLContext | None) -> ssl.SSLCo
 
 
 def verify(address: Address, key: str | None, session: "ssl.SSLObject | ssl.SSLSocket") -> None:
-    """Checks that the node at a worker port shares this worker's secret.
+    """Checks that the node at a worker port has this worker's cluster secret.
 
-    Its certificate ends in two authentication tags over its other bytes, one for each secret of a rotation.
+    The node's certificate ends in two HMACs of its other bytes, so that either secret works during a rotation.
     """
     if not address.is_worker_port:
         return

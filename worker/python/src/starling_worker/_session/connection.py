@@ -99,11 +99,14 @@ class Socket:
     admission: Admission = Admission.PENDING
     early_rooms: list[Hashable] = field(default_factory=list)
     early_events: Sequence[tuple[str | None, Packet]] = ()
-    """The broadcasts during the connect handler, each with its room. They are sent after that room's stored events."""
-    later_events: Sequence[tuple[Sequence[str] | None, Packet]] = ()
-    """The other events since the first of `early_events`, which are sent after the admission.
+    """The broadcasts that reached the socket during its connect handler, each with its room.
 
-    Each has the rooms whose early events it must not overtake, or None if it has an ack.
+    They are held back, and sent after the replay of that room's stored events.
+    """
+    later_events: Sequence[tuple[Sequence[str] | None, Packet]] = ()
+    """The events that are held back until the socket's admission, so that they do not overtake `early_events`.
+
+    Each is paired with the rooms of the early events that it must follow, or with None if it requests an ack.
     """
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
@@ -115,7 +118,7 @@ class Socket:
     identity: Identity | None = None
     """The user from `identify`, or None if that was never called.
 
-    A restored socket gets its saved one at its admission.
+    A resumed or recovered socket gets the user from its saved state when it is admitted.
     """
 
     @property
@@ -150,7 +153,7 @@ class Connection:
     """
     scope: Scope = field(default_factory=Scope)
     has_cause: bool = False
-    """Whether the node has sent `CAUSE`, and so is about to close the connection."""
+    """Whether the node has announced why it is about to close the connection (`CAUSE`)."""
     ended: bool = False
     """Whether the node has closed the connection. The inbox can still have earlier frames."""
     closing: bool = False
@@ -165,7 +168,10 @@ class Connection:
     handler_starts: list[float] = field(default_factory=list)
     """The start time of each running handler of this connection."""
     last_join: float | None = None
-    """When a socket last joined a room whose stored events are replayed. None once `SETTLED` lets the replay begin."""
+    """When a socket last joined a room whose stored events are replayed to it.
+
+    None once the worker has reported (`SETTLED`) that the joining handlers have finished, so the replay can begin.
+    """
     awaits_save: bool = False
     """Whether to save the session when the running handlers end, because of a join, a leave or an emit."""
     restoring: Restore | None = None
@@ -178,9 +184,9 @@ class Connection:
     """The recovery state for the socket that the current CONNECT packet creates."""
     cookie_session: CookieSession | None = None
     unchecked: Json | None = None
-    """The unchecked handshake of a connection that has moved here.
+    """The handshake request of a connection that has moved here, until it has been checked.
 
-    Its first socket's saved state shows whether the middleware must run again.
+    The check waits for the first socket's saved state, which shows whether the middleware must run again.
     """
     additions: str | None = None
     """What HTTP middleware has changed in the request, if that can be saved."""
@@ -194,7 +200,7 @@ class Connection:
     """The newest handler thread sets this when it finishes."""
     resumed: bool = False
     extra_turns: int = 0
-    """How many short waits for the previous handler thread this connection has used beyond the usual ones."""
+    """How many extra times this moved connection's handler threads have waited for the previous handler to end."""
     release: tuple[Release, float] | None = None
     """The node's unanswered request to release the connection to another worker, and the time of its arrival."""
     released: bool = False

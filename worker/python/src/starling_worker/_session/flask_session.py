@@ -25,7 +25,7 @@ def copy_environ(environ: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class CookieSession:
-    """The Flask session that the handshake's cookie leads to now. The constructor runs application code."""
+    """The Flask session as loaded now from the handshake's cookie. The constructor runs application code."""
 
     __slots__ = ("_has_cookie", "_is_remembered", "_values", "digests")
 
@@ -42,7 +42,10 @@ class CookieSession:
         }
 
     def is_void(self, earlier: Mapping[str, str] | None) -> bool:
-        """Whether the cookie's session is empty now, as after a logout. `earlier` has the saved digests, if any."""
+        """Whether the cookie's session has been emptied, as by a logout.
+
+        `earlier` has the digests of its entries from when the socket's state was saved, if known.
+        """
         return not self.digests and (self._has_cookie if earlier is None else bool(earlier))
 
     def merge(self, saved: Mapping[Any, Any], earlier: Mapping[str, str] | None) -> Any:

@@ -15,8 +15,8 @@ from .._base.lock import Lock
 from .._link.requests import new_future
 from .connection import Scope
 
-# During a join or a leave, other connections' packets are delayed until the first tick after `_ONCE_SECONDS` at most.
-# Once these delays add up to `_BURST_SECONDS`, they may take only `_SHARE` of the time.
+# While a handler awaits a join or a leave, all connections' packets are delayed. One such delay ends at the first tick
+# after `_ONCE_SECONDS`. Once the delays add up to `_BURST_SECONDS`, they may take only `_SHARE` of the time.
 _ONCE_SECONDS = 0.25
 _BURST_SECONDS = 1.0
 _SHARE = 0.1
@@ -94,9 +94,9 @@ class Gate:
             hold.set_result(None)
 
     def _account(self, rate: float) -> float:
-        """Updates and returns the seconds for which all connections may still be delayed.
+        """Updates and returns the time budget, in seconds, for delaying all connections during joins and leaves.
 
-        `rate` is their gain per second.
+        `rate` is how much the budget has changed per second since the last call. It is negative during a delay.
         """
         since, self._budget_at = self._budget_at, time.monotonic()
         self._budget = min(_BURST_SECONDS, self._budget + max(-2 * _ONCE_SECONDS, rate * (self._budget_at - since)))

@@ -22,8 +22,8 @@ _EARLY_BYTES = 4 << 20
 class LateJoins:
     def __init__(self, rules: StorageRules) -> None:
         self._rules = rules
-        # The connections whose node delays a replay until this worker sends `SETTLED`. Each has the handlers that
-        # joined a room, with the time after which their background work is ignored.
+        # The connections whose node delays the replay of a room's stored events until this worker sends `SETTLED`. Each
+        # maps the handlers that joined a room to the time until which their tasks, timers and threads are awaited.
         self._unsettled: dict[Connection, dict[Handler, float]] = {}
 
     def announce(self, socket: Socket, room: str | None) -> None:
@@ -74,10 +74,10 @@ class LateJoins:
 
 
 def defer_event(socket: Socket, room: str | None, packet: Packet, *, is_stored: bool) -> bool:
-    """Delays a broadcast for a socket in its connect handler until after the room's replay. Returns whether it did.
+    """Holds back a broadcast to a socket whose connect handler is running, so that it follows the room's replay.
 
-    A broadcast that is not stored is delayed here only if it follows a stored one of its room, and the socket has no
-    `later_events`, which it would overtake.
+    Returns whether it did. A broadcast that the nodes do not store is held back only behind a stored one of the same
+    room, and only if it would overtake none of the socket's `later_events`.
     """
     follows = is_stored or (not socket.later_events and any(name == room for name, _ in socket.early_events))
     fits = follows and not socket.restoring and _has_space(socket.early_events)
@@ -87,9 +87,9 @@ def defer_event(socket: Socket, room: str | None, packet: Packet, *, is_stored: 
 
 
 def defer_later_event(socket: Socket, packet: Packet, rooms: Sequence[str], *, has_ack: bool) -> bool:
-    """Keeps an event that would overtake those of `defer_event`. Returns whether it did.
+    """Holds back an event so that it does not overtake the broadcasts that wait for a socket's room replays.
 
-    `rooms` are those of a broadcast, in which the empty name stands for the namespace.
+    Returns whether it did. For a broadcast, `rooms` are its rooms, and the empty name stands for the namespace.
     """
     fits = _has_space(socket.later_events)
     if fits:

@@ -21,7 +21,8 @@ from .._wire.incoming import Restore
 from .connection import Admission, Connection, Emitted, Recoverable, Socket
 from .reports import Reports
 
-# The budget for all sessions' unconfirmed events. Above it, each session keeps only an equal share of the budget.
+# The memory budget for the events that are kept until clients confirm them, over all recoverable sessions. Above it,
+# each session keeps only an equal share.
 _KEPT_BYTES = 16 << 20
 # The most bytes of unconfirmed events that are kept for one session.
 _SESSION_BYTES = 4 << 20
@@ -50,7 +51,8 @@ class Recovery:
         elif has_ack or not outlives_link:
             connection.link.send(outgoing.write(connection.conn, packet))
         elif connection.link.failure or (session and (is_pending or session.parked or connection.released)):
-            # The session is not at this connection now, so broadcast to the socket's id, which every node records.
+            # The session has left this connection or has not reached it yet. Broadcast to the socket's id instead,
+            # because every node records a broadcast for recovery.
             target = Target(socket.namespace, [socket.sid])
             self._links.send_all(outgoing.broadcast(target, 0, packet), target.rooms)
         elif session is None:
@@ -70,8 +72,8 @@ class Recovery:
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
         connection.link.send((outgoing.join if joins else outgoing.leave)(connection.conn, socket.namespace, room))
-        # Order other workers' events after a leave. Skip that only if the socket was no member and is on this
-        # instance's node: another node may have applied joins that it has not reported yet.
+        # Keep other workers' later events from overtaking a leave. That is needless only if the socket was not in the
+        # room and is on this instance's node: another node may have applied joins that it has not reported yet.
         if not joins and not (is_needless and connection.link.is_to_own_node):
             self._links.share_removal(connection.link, socket.namespace, socket.sid)
         self.count_change(socket)
@@ -150,7 +152,8 @@ class Recovery:
                 backup.send(outgoing.position(position) + outgoing.emit(0, socket.sid, previous, packet))
         report = session.claim, session.last, session.changes, state
         self._links.send_park(outgoing.park(socket.namespace, socket.sid, *report))
-        # Count this as a room change, because after a graceful close the node keeps the socket until it gets `PARK`.
+        # Count this as a room change, so that later presence queries wait for it. After a graceful close, the node
+        # still lists the socket until it gets `PARK`.
         socket.connection.link.changes += 1
 
     def _delay(self, connection: Connection, session: Recoverable, packet: Packet, has_ack: bool) -> None:

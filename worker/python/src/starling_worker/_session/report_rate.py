@@ -1,11 +1,12 @@
-"""Limits how often a worker reports one session to its backup node, which keeps a copy for recovery (see `reports`).
+"""Limits how often a worker sends a session's state (a "report") to its backup node, which keeps a copy for recovery.
 
-Each report costs a later frame to every node that withdraws it, and copies of the session's events on the backup.
+Reports are costly: the session's events are copied with each, and its next change must mark it as outdated on every
+node.
 """
 
 _REPORTS_PER_SECOND = 50
-# The most bytes per second that one session may send to its backup node. It also limits the events that are copied with
-# one report, and the size of a state that is reported directly after an emit.
+# The most bytes per second that a worker sends to a backup node for one session. It also limits the size of the events
+# that one backup update copies, and of a state that is backed up directly after an emit.
 BYTES_PER_SECOND = 64 << 10
 
 
@@ -28,7 +29,7 @@ class ReportRate:
         self._new_bytes += size
 
     def admits(self, now: float) -> bool:
-        """Counts a report that is due now, and returns whether it is within the limits."""
+        """Counts an update of the session's backup, and returns whether it is within the rate limits."""
         seconds = now - self._counted_at
         self._reports = _leak(self._reports, _REPORTS_PER_SECOND, seconds) + 1
         self._bytes = _leak(self._bytes, BYTES_PER_SECOND, seconds) + self._new_bytes
@@ -37,5 +38,5 @@ class ReportRate:
 
 
 def _leak(level: float, limit: int, seconds: float) -> float:
-    """Drains a bucket. It discards the overflow, so that a burst does not count against much later events."""
+    """The level of a leaky bucket after `seconds`. Overflow is discarded, so that a burst is forgotten in a second."""
     return max(0.0, min(level, limit) - seconds * limit)

@@ -59,7 +59,7 @@ class Reports:
         self._open_links = links
         self._statuses: dict[Socket, _Status] = {}
         self._pending: set[_Status] = set()
-        # The sessions that have had an emit, and whose backups `renew` has yet to update.
+        # The sessions that have been sent an event since their copy on the backup node was last updated.
         self._emitted: set[_Status] = set()
         # A random number that selects the backup node. Workers thus spread over the nodes, while each uses few backups,
         # so that its frames share writes.
@@ -71,9 +71,9 @@ class Reports:
         self._serial = 0
 
     def add_link(self, link: Link) -> None:
-        """Adds a link, and marks all earlier session backups as outdated on its node.
+        """Adds a link, and notifies its node that all earlier session backups of this worker are outdated.
 
-        The node may have missed such notices, and may even have recovered some of these sessions.
+        Without a link, the node may have missed that a session changed, and may even have recovered some sessions.
         """
         self._links.append(link)
         for status in self._statuses.values():
@@ -193,7 +193,7 @@ class Reports:
         self._serial += 1
         status.serial, status.is_reported, status.is_busy = self._serial, True, False
         frame = status.frame(quiet=True)
-        # The socket's own node gets the report too, so that it announces every later change of the session.
+        # Also notify the socket's own node of the backup, so that it announces every later change of the session.
         status.socket.connection.link.send(frame)
         backup.send(frame if status.backup_has_state else status.frame(quiet=True, state=status.socket.state))
         status.backup_has_state = True

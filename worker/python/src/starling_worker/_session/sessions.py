@@ -35,8 +35,7 @@ def saved_additions(frame: Restore) -> str | None:
 class Sessions:
     """Saves and restores the sockets' sessions.
 
-    The caller holds the worker's lock, except for `touch`, because waiting for the lock there would reorder handler
-    threads.
+    The caller holds the worker's lock. `touch` needs no lock, because waiting for it would reorder handler threads.
     """
 
     def __init__(self, server: Any, reports: Reports) -> None:
@@ -168,9 +167,9 @@ class Sessions:
         return not lost
 
     def _note_additions(self, connection: Connection) -> None:
-        """Records the entries that event handlers have put in the environ.
+        """Records the names of the entries that event handlers have put in the environ.
 
-        Dotted names are skipped as those of frameworks.
+        Names with a dot are skipped, because frameworks use such names for their own entries.
         """
         environ = self._server.environ.get(connection.eio_sid, {})
         if len(environ) <= connection.environ_size:

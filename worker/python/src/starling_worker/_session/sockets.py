@@ -194,7 +194,8 @@ class Sockets:
             self._has_aliases |= not has_one_name(room)
             socket, is_old = self.find_own(sid, namespace), sid in released_sids.get()
             is_needless = socket is not None and not self.is_member(socket, room)
-            # Skip this if a task of the old socket's disconnect handler would change a new socket with the same id.
+            # Do not leave if the caller is the disconnect handler of a socket that has since been resumed or recovered
+            # here, because the id now belongs to the new socket.
             if socket and not (is_old and self._server.manager.is_connected(sid, namespace)):
                 self._server.manager.basic_leave_room(sid, namespace, room)
             # On the node a socket stays in its own room: `skip_sid` and other workers address it by that room.
@@ -335,8 +336,8 @@ class Sockets:
 
         def end(_: object) -> None:
             if link.silent:
-                # The caller continues without the node's reply. Keep another worker's later bulk leave or disconnect
-                # from overtaking the join.
+                # The node is silent, so the caller continues before it has confirmed the join. Keep another worker's
+                # later bulk leave or disconnect from overtaking that join.
                 self._links.share_removal(link, socket.namespace, socket.sid)
             applied.set_result(None)
 

@@ -28,7 +28,8 @@ def identify(sockets: Sockets, sid: str, namespace: str, identity: Identity) -> 
                 raise Declined
         previous, socket.identity = socket.identity, identity
         if identity != previous and socket.admission is not Admission.PENDING:
-            # Save first: after a crash between the two frames, the next worker then sends the saved identity again.
+            # Save the session before sending the identity. If the worker crashes between the two frames, the next
+            # worker then finds the new identity in the saved state, and sends it.
             sockets.sessions.save(connection)
             sockets.send_identity(socket)
 

@@ -15,7 +15,8 @@ from .fields import Packet
 # Prefixes the names of rooms that are not strings. In Python the rooms 5 and "5" differ, but a node has only strings.
 _PREFIX = "python:"
 _SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
-# Matches `_PREFIX` followed by a typical `repr`. A string room such as "python:help" does not, and needs no escaping.
+# Matches the string rooms that could be mistaken for the name of a room that is not a string, such as "python:5". Only
+# those need escaping, and not a room such as "python:help".
 _LIKE_VALUE = re.compile(_PREFIX + r"""([-\d<]|b?['"]|[\w.]*\(|(True|False|None|inf|nan)\Z)""")
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
 _INTERPRETER = secrets.token_hex(16)

@@ -18,7 +18,7 @@ from socketio.packet import Packet
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NANOS_PER_SECOND = 10**9
 _NANOS_PER_MILLI = 10**6
-# A random placeholder for the start of a date's final escape sequence during JSON encoding and decoding.
+# A random placeholder that marks a date's text during JSON encoding and decoding, where its final Z is escaped.
 _MARK = secrets.token_hex(16)
 _ESCAPED = re.compile(r'(?<!\\)("(?!0000)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3,9})\\u005(?=[aA]")')
 

@@ -35,7 +35,7 @@ class Target(NamedTuple):
     rooms: Collection[str] = ()
     skipped: Collection[str] = ()
     types: str = ""
-    """`ONLY_SOCKETS` marks `rooms`, and `SKIPS_SOCKETS` marks `skipped`, as socket ids rather than room names."""
+    """Which lists hold socket ids instead of room names: `ONLY_SOCKETS` for `rooms`, `SKIPS_SOCKETS` for `skipped`."""
 
 
 def u8(value: int) -> bytes:

@@ -21,7 +21,10 @@ class Open(NamedTuple):
 
 
 class Data(NamedTuple):
-    """A client's packet: `DATA`, or `ENTER` if the node has reserved a socket id. `cost` is its flow-control credit."""
+    """A client's packet, from a `DATA` frame or, if the node has reserved a socket id for it, an `ENTER` frame.
+
+    `cost` is the flow-control credit to return to the node once the packet is handled.
+    """
 
     conn: int
     reserved_sid: str | None
@@ -96,7 +99,10 @@ class Vacate(NamedTuple):
     request: int
     key: str
     may_keep: bool = False
-    """Whether the frame is `LOCATE` and not `VACATE`, so that a worker may keep a key that it was granted."""
+    """Whether the worker may keep the routing key if a node has granted it that key (`LOCATE`).
+
+    If not (`VACATE`), the worker replies only once it no longer holds the key.
+    """
 
 
 class Grant(NamedTuple):

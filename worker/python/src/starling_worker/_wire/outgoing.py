@@ -30,7 +30,7 @@ WITH_ROOMS = 2
 SUBMIT = 4
 RESUBMIT = 8
 FOR_REPLAY = 16
-# The kind of the frame that lists the operations of other workers and emitters which a node must apply first.
+# The type code of the `AFTER` frame, which lists the other workers' bulk operations that a node must apply first.
 AFTER = 119
 _WITH_HOME = 2
 _ABORT = 1
@@ -82,9 +82,10 @@ def write(conn: int, message: Packet) -> bytes:
 
 
 def write_broadcast(conn: int, message: Packet, rooms: Collection[str]) -> bytes:
-    """A `WRITE` for a socket that has just joined `rooms`.
+    """Encodes a broadcast for one socket that has just joined `rooms`, as a `WRITE` frame.
 
-    The node delivers it after the events that it is delaying until it has replayed those rooms' stored events.
+    The node may be delaying those rooms' live events until it has replayed their stored ones. It delivers this message
+    after the delayed events.
     """
     return frame(68, u64(conn), u8(WITH_ROOMS), packet(message), texts(rooms))
 
@@ -157,10 +158,10 @@ def retain(to: Target, flags: int, message: Packet) -> bytes:
 
 
 def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet], age_ms: int = 0) -> bytes:
-    """Announces a join for which the node replays the room's stored events once the worker sends `SETTLED`.
+    """Announces a join for which the node replays the room's stored events, once the joining handler has finished.
 
-    `age_ms` is how long the handler had run before the join; above 0 it selects `AWAIT_REPLAY_SINCE` over
-    `AWAIT_REPLAY`.
+    The worker reports that with `SETTLED`. `age_ms` is how long the handler had run before the join. If it is above 0,
+    the frame is `AWAIT_REPLAY_SINCE` instead of `AWAIT_REPLAY`.
     """
     fields = u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early)
     return frame(126, *fields, u32(age_ms)) if age_ms > 0 else frame(122, *fields)
@@ -229,7 +230,7 @@ def park(namespace: str, sid: str, claim: int, last: int, changes: int, state: b
 
 
 def report(sid: str, serial: int, quiet: bool, counts: tuple[int, int, int], state: bytes | None, busy: bool) -> bytes:
-    """Reports a session to a node for backup, or withdraws the report unless `quiet`.
+    """Encodes a session's state for its backup node. Unless `quiet` is set, it marks the backup as outdated instead.
 
     `counts` are the session's claim number, its last emit's sequence number, and its number of room changes. Without
     `state`, the node keeps the previous state.
