@@ -46,7 +46,7 @@ pub(crate) struct Balancer {
     backends: Rc<Vec<Backend>>,
     /// The backend that receives every new connection while it is ready.
     preferred: Rc<Cell<Option<usize>>>,
-    /// The number of choices by round robin so far.
+    /// The round-robin counter, from which the next backend is chosen.
     turn: Rc<Cell<usize>>,
     /// The number of connections dropped because no node was ready.
     rejected: Rc<Cell<u64>>,

@@ -71,7 +71,8 @@ pub(crate) async fn stop(args: StopArgs) -> Result<bool> {
     harness.finish().await
 }
 
-/// Begins a round and returns at the moment for its fault, with the node to hit and a fault that describes that node.
+/// Begins a test round and waits until its fault is due. Returns the round, the index of the node to kill or suspend,
+/// and a description of the fault.
 async fn begin(harness: &mut Harness, turn: u32) -> Result<(Round, usize, Fault)> {
     let round = harness.begin(|_, _| true).await?;
     let replica_sets = harness.replica_sets().await?;
@@ -80,7 +81,7 @@ async fn begin(harness: &mut Harness, turn: u32) -> Result<(Round, usize, Fault)
     let (role, victim) = [("owner", owner), ("replica", replica), ("witness", witness)][turn as usize % 3];
     let victim = victim.with_context(|| format!("{room} has no {role}"))?;
     sleep(Duration::from_millis(harness.rng.u64(200..2000))).await;
-    // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
+    // Inject the fault only into a healthy cluster, because only then is delivery guaranteed when a node is lost.
     harness.wait_healthy().await?;
     let what = format!("{} ({role} of {room})", harness.cluster.name(victim));
     Ok((round, victim, Fault::now(&what, &affected_rooms(&replica_sets, victim))))

@@ -47,8 +47,8 @@ pub(crate) struct Files {
     identity: (u64, u64),
     catalog: Mutex<Catalog>,
     overhead: Mutex<Overhead>,
-    /// Open handles of the last log file and the last file of bodies that were written, so that a write that a caller
-    /// awaits need not reopen them.
+    /// The open handles of the last-written log file and the last-written file of message bodies. They are cached so
+    /// that a write for which a caller is waiting need not reopen them.
     written: Mutex<[Option<OpenFile>; 2]>,
 }
 

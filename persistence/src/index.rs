@@ -83,7 +83,7 @@ pub(crate) struct Index {
     slots: Vec<Slot>,
     /// The sum of [`Slot::checkpoint_bytes`], which the writer needs for every batch.
     slot_state_bytes: u64,
-    /// The sum of [`Slot::memory_bytes`].
+    /// The estimated memory of this index: the sum of [`Slot::memory_bytes`] over all slots.
     memory_bytes: u64,
     segments: Segments,
     next_frame: u64,
@@ -208,8 +208,8 @@ impl Index {
         self.remove_from(slot, |slot, segments| slot.remove_unreadable(retention, now_ms, segments))
     }
 
-    /// Removes the oldest records of a slot's expendable rooms that exceed `bytes_max`, as [`Slot::shorten`] describes.
-    /// Returns the bytes removed.
+    /// Shortens each room of a slot that `Retention::is_expendable` selects to at most `bytes_max`, oldest records
+    /// first, but keeps its newest record. Returns the bytes removed.
     pub(crate) fn shorten(&mut self, slot: usize, retention: &dyn Retention, bytes_max: u64) -> u64 {
         self.remove_from(slot, |slot, segments| slot.shorten(retention, bytes_max, segments))
     }

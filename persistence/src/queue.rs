@@ -86,7 +86,7 @@ pub(crate) enum Request {
 /// The writer thread's next action.
 pub(crate) enum Work {
     Write(Vec<Write>),
-    /// A few small writes that are not due yet, but that a caller awaits.
+    /// A few small writes to perform before the commit interval ends, because a caller is waiting for them.
     Awaited(Vec<Write>),
     /// Writes, or their sync, are waiting for the commit interval.
     Later,

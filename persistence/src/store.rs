@@ -314,10 +314,12 @@ impl Store {
         self.inspect(Index::memory_bytes)
     }
 
-    /// Sets the bytes of memory that the index should stay within. Once the index exceeds half of `bytes`, each sweep
-    /// removes the records of [expendable](Retention::is_expendable) rooms that are beyond their retention. No readable
-    /// record is removed, so the caller has to stop appending to stay within the limit. The limit lasts until the next
-    /// call, or until the store is reopened after an error.
+    /// Sets the bytes of memory that the index should stay within. The limit lasts until the next call, or until the
+    /// store is reopened after an error.
+    ///
+    /// Once the index exceeds half of `bytes`, each periodic sweep removes the records of
+    /// [expendable](Retention::is_expendable) rooms that are beyond their retention. No readable record is removed, so
+    /// the caller has to stop appending to stay within the limit.
     pub fn limit_index_to(&self, bytes: u64) {
         if let Some(session) = self.0.current.get() {
             session.disk().limit_index_to(bytes);

@@ -6,7 +6,8 @@ use super::ClientError;
 use super::cookies::Cookies;
 use super::http::{self, Head};
 
-/// A node recognizes this name as that of a client which upgrades at once, and which handles close frames.
+/// The `User-Agent` header of the test clients. A node recognizes it as a client that upgrades to WebSocket at once and
+/// handles close frames.
 pub(super) const USER_AGENT: &str = "loadtest";
 /// What must be encoded in a value inside a URL or a form.
 const IN_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

@@ -1,4 +1,4 @@
-//! Formats numbers, durations, sizes and foreign text for reports.
+//! Formats numbers, durations, sizes and untrusted text for reports.
 
 /// Escapes the characters that could start a line, control a terminal or reverse the reading order.
 pub(crate) fn printable(text: &str) -> String {

@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_from_another_system_reads_the_same_or_is_refused() {
+    fn other_encodings_and_line_endings_are_normalized_or_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |bytes: &[u8]| {
             std::fs::write(file.path(), bytes).unwrap();

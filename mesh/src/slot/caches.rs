@@ -25,8 +25,9 @@ impl Slots {
     /// [`Retention::is_evictable`](super::Retention::is_evictable) selects take about `bytes_max`. Returns the bytes
     /// that these rooms take before and afterwards. It visits every room.
     ///
-    /// A node that also holds copies of other nodes' slots limits its own slots to half of `bytes_max`. Replicas evict
-    /// the same rooms as their owner, so the copies reach `bytes_max` only if their owners have more memory.
+    /// If this node also replicates other nodes' slots, the rooms of its own slots get only half of `bytes_max`. The
+    /// replicated rooms may take all of `bytes_max`, but reach it only if their owners have more memory, because a
+    /// replica also evicts the rooms that the owner evicts.
     pub fn trim_rooms(&mut self, bytes_max: usize) -> (usize, usize) {
         let (limits, copies) = (&self.cx.config.limits, Vec::from_iter(self.terms.copies_mut()));
         let owned_max = if copies.is_empty() { bytes_max } else { bytes_max / 2 };

@@ -42,7 +42,8 @@ const SCANS_MAX: usize = 64;
 pub struct StoredSlot {
     /// The highest offset among the slot's retained frames; 0 if there are none.
     pub last: u64,
-    /// The value of the slot's last [`Output::Mark`](super::Output::Mark).
+    /// The bytes that were last saved for this slot with [`Output::Mark`](super::Output::Mark), which include its
+    /// epoch. Unlike `saved`, they survive a crash.
     pub marker: Option<Bytes>,
     /// What [`Slots::save`](super::Slots::save) returned for the slot, if the previous process closed the store
     /// cleanly. The store must return these bytes at one startup only.

@@ -138,8 +138,8 @@ impl Context {
     /// Begins a tick if one is due, and returns whether it did. Also sends the heartbeats and [`Notice`] messages that
     /// are due.
     pub(super) fn begin_tick(&mut self, now: Instant) -> bool {
-        // Ignore the ticks that this idle shard has skipped only if all peers are responsive. A silent peer may mean
-        // that this whole process was paused.
+        // An idle shard skips its periodic ticks, which must not be mistaken for a pause of the process. Discount them
+        // only if all peers are responsive, because a silent peer may mean that the process really was paused.
         if self.timers.skipped_tick().is_some() && self.liveness.is_calm(now) {
             self.timers.forget_sleep(now);
         }

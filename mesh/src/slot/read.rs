@@ -124,8 +124,8 @@ impl Slots {
         let Some(room_state) = self.slots.log(room.slot()).map(|slot_log| slot_log.room_state(&room)) else {
             return Requester::Peer(request).refuse(&mut self.cx.outputs);
         };
-        // Only a range without bounds may be served from memory, because checking a client's position may need the
-        // store.
+        // Serve only an unbounded request for the newest messages from the cache. A bounded one starts or ends at a
+        // client's position, and validating that position may need the store.
         let is_newest_page = range.newest && (range.after, range.upto) == (0, u64::MAX);
         let pending = PendingRead::new(room, Requester::Peer(request), range, Some(room_state));
         let view = self.slots.room_view(&pending.room).filter(|_| is_newest_page);

@@ -150,8 +150,8 @@ impl Terms {
         &mut self.active
     }
 
-    /// Whether periodic ticks are needed: some slot still needs its election checks, or the owners of the presence
-    /// lists have to be checked.
+    /// Whether the periodic tick has work here: a slot needs its failover checks, or a slot's owner may have changed,
+    /// which affects the presence lists.
     pub(crate) fn needs_ticks(&self) -> bool {
         self.owners_changed || self.owners_unsettled || !self.active.are_all_at_rest()
     }

@@ -366,8 +366,8 @@ impl World {
                     let (requester, read) = self.requests.remove(&request).unwrap();
                     self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), self.now_ms);
                 }
-                // In these tests every write is durable at once. `Mark` is ignored, because no node restarts from
-                // stored state.
+                // In these tests every write is durable at once. `Output::Mark`, which saves state for the next start,
+                // is ignored because no node restarts from its store.
                 Output::Confirm { slot, id, .. } => at.slots.handle_confirmed(slot, id, true),
                 Output::Mark { .. } => {}
                 output @ (Output::Deliver { .. }

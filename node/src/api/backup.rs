@@ -75,7 +75,8 @@ pub(super) async fn slots(caller: Caller, request: SlotsRequest) -> Result<Slots
     let has_other_stores = !place.siblings.is_empty();
     let mut unused = place.unused.filter(|folder| persistence::holds_store(folder));
     if unused.is_none() && request.search_other_stores {
-        // If the search task fails, report the first folder, because it may have events.
+        // Look for events in the store folders of other commands. If the search task fails, assume that the first
+        // folder has some.
         let (first, siblings) = (place.siblings.first().cloned(), place.siblings);
         let found = spawn_blocking(move || siblings.into_iter().find(idle_store::has_events)).await.unwrap_or(first);
         unused = found.map(|folder| folder.path().to_owned());

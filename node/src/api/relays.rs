@@ -14,7 +14,7 @@ use crate::{
     state::{NodeState, peer_call::json},
 };
 
-/// The name of the request for a node's [`RelayReport`].
+/// The name of the peer request that fetches a node's counts of relayed WebSockets, a [`RelayReport`].
 pub(crate) const KIND: &str = "relays";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 

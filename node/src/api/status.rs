@@ -1,6 +1,7 @@
 //! `GET /api/status` and the metric `starling_problems`: the cluster's problems, as this node sees them.
 //!
-//! `facts` is what each node knows about itself, `workers` merges each worker's links, and `problems` judges both.
+//! `facts` is what each node knows about itself, `workers` merges the nodes' reports about each worker, and `problems`
+//! derives the problems from both.
 //!
 //! Invariants:
 //! - Only [`problems::list`] decides what is a problem. The commands, the console and the alerts show its result.

@@ -1,6 +1,7 @@
-//! `starling check`: `start` with one deploy, before and after which a person tries the page (`app::supervisor::check`).
+//! `starling check`: runs the application as `starling start` does and redeploys it once. The operator tries it in a
+//! browser before and after that deploy (`app::supervisor::check`).
 //!
-//! Invariant: the verdict is printed when the application has stopped, so it is the last output.
+//! Invariant: the result is printed after the application has stopped, so it is the last output.
 
 use std::{
     env,

@@ -111,7 +111,7 @@ pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &st
     sources::warn_if_unread(&serve, loaded)
 }
 
-/// The configuration that `starling start` would have without flags of its own. It creates nothing.
+/// The configuration that `starling start` would use without its own flags, such as `--workers`. This creates no files.
 pub(super) fn plan(arguments: &ServeArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
     let (launch, mut sources) = (Launch { processes: 1, ..Launch::default() }, sources::gather(arguments));
     let [client, admin] = free_addresses()?;

@@ -44,9 +44,9 @@ pub struct Redis {
 }
 
 impl NodeConfig {
-    /// Whether the Redis bridge carries only channels of plain JSON messages. The Socket.IO adapter channels on the
-    /// same Redis may belong to another service, so with plain channels they are bridged only if a key that concerns
-    /// them is set.
+    /// Whether the Redis bridge handles only plain JSON channels, and ignores the Socket.IO adapter channels. That is
+    /// so if plain channels are configured and no adapter setting is, because the adapter channels on that Redis may
+    /// belong to another service.
     pub(crate) fn has_plain_feed(&self) -> bool {
         let is_set = |key: &&str| self.origins.contains_key(&format!("bridge.redis.{key}"));
         let keys = ["prefix", "mode", "namespaces", "python_channels", "commands"];

@@ -45,7 +45,7 @@ pub(crate) enum CheckResult {
     Passed,
     /// The check has failed. Each text describes a fault and its remedy.
     Faults(Vec<String>),
-    /// The check has reached no verdict, for this reason.
+    /// The check could not decide whether the application works, for this reason.
     Undecided(String),
 }
 
@@ -88,7 +88,7 @@ mod tests {
     ];
 
     #[test]
-    fn no_source_connects_a_check_to_anything_and_the_other_settings_apply() {
+    fn a_check_ignores_connection_settings_from_every_source_and_applies_the_others() {
         let text = SETTINGS.map(|(key, value)| format!("{key} = {value}\n")).concat() + "store.history.size = 7";
         let file = format!("{text}\n[[admin.keys]]\nrole = 'worker'\nkey_file = 'missing'");
         let keys = SETTINGS.map(|(key, value)| (format!("STARLING_{}", key.replace('.', "__").to_uppercase()), value));

@@ -66,9 +66,9 @@ impl NodeConfig {
         self.instance().is_some()
     }
 
-    /// Whether the node must shut down quickly: it is an [`Instance`] without a known persistent volume, and some
-    /// platforms kill such containers 5 s after the stop signal. The default store folder is no such volume, because it
-    /// is lost with the container.
+    /// Whether the node must shut down quickly, because some platforms kill a container without a persistent volume 5 s
+    /// after the stop signal. True for an [`Instance`] whose store is in memory or in the default folder, which is lost
+    /// with the container.
     pub(crate) fn stops_quickly(&self) -> bool {
         self.is_instance() && (self.store.kind == StoreKind::Memory || self.private_store().is_some())
     }
@@ -77,7 +77,8 @@ impl NodeConfig {
         self.instance()?.secret.as_ref()
     }
 
-    /// Fails if `STARLING_CLUSTER` is set but the node would serve alone. Commands that do not call this only warn.
+    /// Fails if `STARLING_CLUSTER` is set but ignored, so that the node would serve outside its cluster. Commands that
+    /// skip this check only warn about it.
     pub(crate) fn refuse_split(self) -> Result<NodeConfig, Vec<Problem>> {
         if warn_if_ignored(&self, &self.sources).is_none() {
             return Ok(self);

@@ -55,7 +55,7 @@ pub(crate) struct StorePlace {
     pub(crate) private: Option<Arc<Claim>>,
     /// Why the folder could not be used, if the store has fallen back to memory.
     pub(crate) problem: Option<String>,
-    /// If this start stores no history: how long the store must keep the events that an earlier start has stored.
+    /// How long the store must keep the events of the application's earlier runs, if this run stores no history.
     pub(crate) earlier_ttl: Duration,
     /// The application's default store folder, if it has events but this node does not use it.
     pub(crate) unused: Option<PathBuf>,
@@ -129,7 +129,7 @@ impl NodeConfig {
         self.launch.as_ref()?.store.private.as_deref()
     }
 
-    /// If this start stores no history: how long the store must keep the events that an earlier start has stored.
+    /// How long the store must keep the events of the application's earlier runs, if this run stores no history.
     pub(crate) fn earlier_ttl(&self) -> Duration {
         self.launch.as_ref().map_or(Duration::ZERO, |launch| launch.store.earlier_ttl)
     }

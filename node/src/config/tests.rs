@@ -599,7 +599,7 @@ fn a_key_is_trimmed_and_must_be_long_and_varied() {
 }
 
 #[test]
-fn a_key_stays_bytes_and_a_password_is_text() {
+fn a_key_file_is_read_as_bytes_and_a_password_file_as_text() {
     const TEXT: &str = "Schlüssel-0123456789abcdef0123456789";
     let read = |bytes: &[u8]| read_key_file(key_file(bytes).path());
     let password = |bytes: &[u8]| read_password_file(key_file(bytes).path());

@@ -226,10 +226,10 @@ pub(super) fn unquoted(text: &str) -> &str {
 pub(super) fn enclosed_list(text: &str) -> Option<Vec<String>> {
     let inside = |open: char, close: char| {
         let inside = text.trim().strip_prefix(open)?.strip_suffix(close)?;
-        // In `[a] b,[c]`, the brackets belong to the items.
+        // Leave text such as `[a] b,[c]` alone, because its outer brackets belong to the items and enclose no list.
         inside.find(close).is_none_or(|at| inside[..at].contains(open)).then_some(inside)
     };
-    // One word in braces is a placeholder, such as `{user}`.
+    // Braces without a comma, as in `{user}`, are a placeholder in a pattern and not a list.
     let in_braces = || inside('{', '}').filter(|items| items.is_empty() || items.contains(','));
     Some(split(inside('[', ']').or_else(in_braces)?).map(|item| unquoted(item).to_owned()).collect())
 }

@@ -77,7 +77,7 @@ impl Workers {
 choice! {
     /// `workers.links`
     pub(crate) Links {
-        /// `Quic` under `starling start`, and otherwise `Tcp`.
+        /// Workers reach other nodes as with `Quic` under `starling start`, and otherwise as with `Tcp`.
         Auto = "auto",
         /// The node carries the links over the mesh, and a process dials TCP only where that fails.
         Quic = "quic",

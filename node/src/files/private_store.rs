@@ -38,9 +38,10 @@ pub(crate) struct Record {
     pub(crate) ports: Vec<u16>,
     /// The seeds of the cluster that last used this folder, and the fingerprints of that cluster's secrets.
     pub(crate) cluster: Vec<String>,
-    /// The retention time of the last start that stored history. Zero if no start has stored any.
+    /// The retention time of the last run that stored history in this folder. Zero if no run has stored any.
     pub(crate) ttl: Duration,
-    /// When all stored events will have expired, as Unix time. Set by the first later start that stores no history.
+    /// When all stored events will have expired, as Unix time. It is set once the application is started without
+    /// history.
     pub(crate) expiry: Option<Duration>,
 }
 
@@ -65,8 +66,8 @@ impl PrivateStore {
         &self.0
     }
 
-    /// Creates the folder if necessary, and checks that it is writable. `record` has the ports and the retention time
-    /// of the previous start, and `ttl` is the retention time of this start.
+    /// Creates the store folder if necessary, and checks that it is writable. `record` has the ports and the retention
+    /// time of the application's previous run, and `ttl` is the retention time of this run.
     pub(crate) fn claim(&self, directory: &Path, mut record: Record, ttl: Duration) -> io::Result<Claim> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         if !self.belongs_to(directory) {
@@ -116,9 +117,10 @@ impl PrivateStore {
     }
 }
 
-/// The store folder that this start uses. Until the application listens on a port, the node cannot distinguish it from
-/// another service with the same command. So the longer of the previous and the current retention time applies until
-/// [`Claim::confirm`].
+/// The store folder that this run of `starling start` uses.
+///
+/// The folder may belong to another service with the same command, which shows only when the application listens on a
+/// port. Until then ([`Claim::confirm`]), the longer of the previous and the current retention time applies.
 #[derive(Debug)]
 pub(crate) struct Claim {
     folder: PrivateStore,
@@ -137,8 +139,8 @@ impl Claim {
         self.record.lock().ttl
     }
 
-    /// A port of the previous start, if that start listened on none of `ports` and so may have been another service.
-    /// Always `None` after [`Claim::confirm`].
+    /// A port of the service that last used this folder, if it listened on none of `ports` and so may be a different
+    /// service. Always `None` after [`Claim::confirm`].
     pub(crate) fn other_port(&self, ports: &[u16]) -> Option<u16> {
         let earlier = &self.record.lock().ports;
         let is_same = self.is_confirmed.load(Relaxed) || ports.iter().any(|port| earlier.contains(port));

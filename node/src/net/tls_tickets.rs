@@ -1,7 +1,7 @@
 //! TLS session tickets, with which a returning client skips the certificate and its signature.
 //!
-//! A ticket is a random salt, followed by the encrypted time of issue and session. Its key is derived from the salt and
-//! a secret.
+//! A ticket is a random salt, followed by its time of issue and the TLS session, both encrypted. The encryption key is
+//! derived from the salt and a secret.
 //!
 //! Invariants:
 //! - An expired, altered or foreign ticket only leads to a full handshake.

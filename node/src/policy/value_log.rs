@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_log_is_stored_and_must_not_change() {
+    fn the_name_format_of_hidden_retain_rooms_stays_stable_because_it_is_stored() {
         let logs = ["final", ""].map(|room| of(&RoomKey::new("/", room), "score"));
         assert_eq!(logs[0].room(), "\u{3}score\u{3}final");
         assert_eq!(logs.each_ref().map(|log| parse(log.room())), [Some(("score", "final")), Some(("score", ""))]);

@@ -63,8 +63,8 @@ impl Delegation {
         }
     }
 
-    /// Whether the CORS and path checks that this handshake leaves to the application can still be left to it. While
-    /// the handshake waited, a worker may have linked that has no HTTP server to run them.
+    /// Whether the workers can still run the CORS and path checks that the node has skipped for this handshake. While
+    /// the handshake waited, a worker without an HTTP server may have connected, which cannot run them.
     pub(super) fn still_holds(self, node: &NodeState) -> bool {
         !(self.cors || self.other_path) || all_workers_replay(node)
     }

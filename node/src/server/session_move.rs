@@ -94,8 +94,8 @@ pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause>
             shard.with(|gateway| gateway.discard_session(&opened, clock::now()));
             Err(RelayCause::parse(&cause))
         }
-        // Without a clear reply, keep the new session, because the old node may have completed the move. If it has not,
-        // the session ends at its connect timeout.
+        // The old node has neither confirmed nor cancelled the move. Keep the new session, because the move may have
+        // completed. If it has not, the new session ends at its connect timeout.
         Ok(Some(Step::Handshake(_) | Step::Opened(_)) | None) | Err(_) => Err(RelayCause::Unavailable),
     }
 }

@@ -164,9 +164,9 @@ pub(super) async fn offer<B>(
     Err(unavailable("the worker did not reply\n"))
 }
 
-/// Offers a worker a handshake that another node has already accepted, so that the session can move here. If this
-/// fails, the other node keeps serving the client. So the handshake does not wait for a worker to become ready, and a
-/// refusal is left out of the worker's statistics.
+/// Offers a worker a handshake that another node has already accepted, so that the session can move here. Unlike a new
+/// handshake, it does not wait for a worker to become ready, and a refusal is left out of the worker's statistics.
+/// Neither is needed, because after a failure the other node keeps serving the client.
 ///
 /// With `is_guarded`, the application's middleware runs a second time, which counts against `workers.connect_rate`. The
 /// handshake skips the queue for that rate, because the client has already queued on the other node.

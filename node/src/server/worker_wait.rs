@@ -22,7 +22,7 @@ const LINK_WAIT: Duration = Duration::from_secs(4);
 /// How long a handshake waits for a worker that is ready, except in a restart, or for `workers.connect_rate`.
 const WORKER_WAIT: Duration = Duration::from_secs(10);
 /// How long a handshake that arrives in a burst waits for a worker while the application restarts. It is short enough
-/// for the last attempt to come before the JavaScript client's 20 s timeout.
+/// for the node's last attempt to find a worker to precede the JavaScript client's 20 s connect timeout.
 const CROWD_WAIT: Duration = Duration::from_secs(14);
 /// The most handshakes that wait on a node.
 const WAITING_MAX: u64 = 10_000;
@@ -84,8 +84,9 @@ pub(super) async fn until_offered<T>(
         let turn = take_turn(node, arrival, &waiting).await?;
         let now = clock::now();
         let (is_retry, has_allowance) = (retries.next() <= now, pacing.allows_early(now));
-        // In a burst, no handshake goes ahead of its simulated retry time. Those retries already load the application
-        // as much as a plain Socket.IO server's clients would.
+        // A waiting handshake is offered to a worker at the times at which its client would have retried. Offer it
+        // earlier only outside a burst, because those retries alone already load the application as much as they would
+        // a plain Socket.IO server.
         let is_early = !waiting.has_met_crowd() && has_allowance;
         let is_last = until <= now && (is_retry || !is_in_crowd);
         if is_last || (!awaits_processes(node, now) && (turn.is_some() || is_retry || is_early)) {
@@ -166,8 +167,8 @@ impl Waiting<'_> {
         Waiting { count, ahead: count.inc().unsigned_abs(), peak: 0 }
     }
 
-    /// Whether more than `EARLY_BURST` handshakes have waited at once since this one arrived. It stays true while their
-    /// number falls, so that the last ones do not all reach the workers together.
+    /// Whether this handshake is part of a burst: more than `EARLY_BURST` have waited at once since it arrived. That
+    /// stays true while their number falls, so that the last ones do not all reach the workers together.
     fn has_met_crowd(&mut self) -> bool {
         self.peak = self.peak.max(self.count.get().unsigned_abs());
         self.peak > EARLY_BURST

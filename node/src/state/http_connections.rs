@@ -36,14 +36,16 @@ const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
 const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
 
-/// Which additional HTTP connections may be closed when memory or descriptors run short. Two kinds always may: those
-/// long unused, and those idle for a second from a public address with many idle connections, which may be a proxy.
+/// Selects which further HTTP connections may be closed when memory or descriptors run short.
+///
+/// Two kinds may always be closed: those that have long been unused, and those of a public address with many idle
+/// connections. The latter must have been idle for a second, because the address may be a proxy.
 #[derive(Clone, Copy)]
 pub(super) struct Reach {
     /// Idle connections that may belong to a balancer's pool.
     pub(super) pools: bool,
-    /// Whether all idle connections of a public address with many of them may be closed, and after those the open
-    /// requests of an address that has most of the connections.
+    /// Set in a severe shortage. A public address with many idle connections may then lose all of them, however briefly
+    /// idle. After that, an address that has most of the connections may lose its requests in progress.
     pub(super) requests: bool,
 }
 
@@ -108,8 +110,8 @@ impl HttpConnection {
         }
     }
 
-    /// Marks the connection as chosen for closing. Returns false if it was already marked: until its task has closed
-    /// it, it can be chosen again, which spares another connection.
+    /// Marks the connection as chosen for closing. Returns false if it was already marked. A connection that is still
+    /// closing can be chosen again, so that no other is closed in its place.
     fn mark_shed(&self) -> bool {
         !self.is_shed.swap(true, Ordering::Relaxed)
     }
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_step_takes_idle_connections_and_then_the_newest_requests() {
+    fn a_severe_shortage_closes_idle_connections_and_then_the_newest_requests() {
         let (connections, now) = (HttpConnections::default(), clock::now());
         let open = |ms| connections.insert("203.0.113.7".parse().unwrap(), now + Duration::from_millis(ms)).1;
         let all: Vec<_> = (0..1_000).map(open).collect();

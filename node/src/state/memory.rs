@@ -189,7 +189,8 @@ impl Sampler {
             let is_on_disk = !has_store_in_memory(context);
             let storing = if is_on_disk { self.storing(held, most) } else { Storing::All };
             if !context.settings().config.replay.retain.is_empty() {
-                // With a limit of 0, every sweep of the store drops the retained events that newer ones have replaced.
+                // A limit of 0 makes every sweep of the store drop the `replay.retain` events that newer ones have
+                // replaced, and any other replay events beyond their retention.
                 context.store.limit_index_to(0);
             } else if is_on_disk {
                 context.store.limit_index_to(most.indexes);

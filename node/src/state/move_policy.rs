@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - Behind a load balancer with sticky sessions, all requests reach the session's node, so none is held.
-//! - Neither WebSockets nor a single stray poll make the balancer count as one that spreads polls.
+//! - The load balancer counts as spreading polling requests across nodes only if it does so for several sessions.
+//!   WebSockets that reach another node do not count.
 
 use std::{
     collections::BTreeSet,
@@ -17,12 +18,12 @@ use crate::logging::log_limit::excerpt;
 /// The load balancer counts as sticky after this many WebSocket upgrades during which every request of a new session
 /// reached the session's own node.
 const LOCAL_UPGRADES: u8 = 32;
-/// The score that a session adds when one of its polls reaches another node. Each WebSocket upgrade subtracts 1. While
-/// the score exceeds this amount, the load balancer counts as spreading polls across nodes.
+/// The points that a session adds to a score when one of its polls reaches another node. Each WebSocket upgrade
+/// subtracts 1. While the score exceeds this amount, the load balancer counts as not sticky for polling requests.
 const CROSSED_POLL_UPGRADES: u8 = 8;
 const CROSSED_POLL_UPGRADES_MAX: u8 = CROSSED_POLL_UPGRADES + LOCAL_UPGRADES;
-/// The node stops holding polling requests for a WebSocket after this many holds in a row have timed out, because the
-/// clients probably cannot upgrade.
+/// A new session's polling requests may be delayed until its WebSocket arrives. The node stops doing that after this
+/// many timeouts in a row, because the clients probably cannot upgrade.
 const EXPIRIES_MAX: u8 = 8;
 /// Session moves pause after this many in a row have failed because two nodes identified the client differently. The
 /// application then probably keeps its users in each process's memory.
@@ -129,7 +130,7 @@ mod tests {
     use crate::runtime::clock;
 
     #[test]
-    fn requests_are_held_only_while_they_cross_nodes_and_clients_upgrade() {
+    fn polls_are_delayed_only_while_requests_reach_other_nodes_and_clients_upgrade() {
         let policy = MovePolicy::default();
         assert!(!policy.holds_requests());
         policy.note_crossing();
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn polls_count_as_spread_only_while_those_of_many_sessions_cross() {
+    fn the_balancer_counts_as_spreading_polls_only_while_it_does_so_for_many_sessions() {
         let policy = MovePolicy::default();
         for _ in 0..10 {
             policy.note_crossed_poll();
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn disagreements_in_a_row_pause_moves_for_longer_each_time() {
+    fn repeated_identity_mismatches_pause_session_moves_for_longer_each_time() {
         let (policy, mut now) = (MovePolicy::default(), clock::now());
         (0..7).for_each(|_| policy.note_disagreement(now));
         policy.note_agreement();

@@ -167,8 +167,8 @@ impl NodeState {
         self.shed_http(RejectReason::Descriptors, Reach { pools: true, requests: true }, now);
     }
 
-    /// Whether so many HTTP connections are open that they use up the remaining memory. It counts connections, because
-    /// a flood can exhaust the memory between two samples of it.
+    /// Whether so many HTTP connections are open that they use up the remaining memory. This is estimated from their
+    /// number, because a flood can exhaust the memory before the next measurement.
     pub(crate) fn is_memory_exhausted(&self) -> bool {
         self.pressure.is_exhausted_by(self.open_http_connections())
     }

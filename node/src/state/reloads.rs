@@ -188,8 +188,8 @@ pub(crate) struct Reloads {
     holds: Mutex<Vec<Weak<Instant>>>,
 }
 
-/// A guard that makes the application count as restarting, so that requests keep waiting for it. It ends at the given
-/// time or when it is dropped.
+/// A guard that makes the application count as restarting, so that clients' requests keep waiting for it. Its effect
+/// ends at the contained `Instant`, or when it is dropped.
 pub(crate) type Hold = Arc<Instant>;
 
 impl Reloads {

@@ -144,8 +144,8 @@ impl Shutdown {
         &self.drain_ended
     }
 
-    /// Cancelled when the client port closes because the application of `starling start` stops. A proxy retries a refused
-    /// connection, and would pass an error page on.
+    /// Cancelled when the client port closes because the application of `starling start` stops. Closing is better than
+    /// an error page, because a proxy retries a refused connection but passes an error page on to the user.
     pub(crate) fn port_closed(&self) -> &CancellationToken {
         &self.port_closed
     }

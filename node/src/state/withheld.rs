@@ -90,19 +90,20 @@ impl Withheld {
         }
     }
 
-    /// Merges the `Knowledge` in a peer's request into this node's, and returns the result as the reply.
+    /// Handles a peer's request: merges what the peer knows about erasures that a disk may have missed, and returns the
+    /// merged `Knowledge` as the reply.
     pub(crate) fn reply(&self, request: &[u8]) -> Option<Vec<u8>> {
         self.merge(serde_json::from_slice(request).ok()?);
         self.request.notify_one();
         Some(json(&self.knowledge()))
     }
 
-    /// Completes after a peer has sent its `Knowledge` to this node. Cancel safe.
+    /// Completes after a peer has sent this node what it knows about missed erasures of stored events. Cancel safe.
     pub(crate) async fn requested(&self) {
         self.request.notified().await;
     }
 
-    /// Stops assuming that an erasure was missed, although no node can tell whether one was.
+    /// Assumes from now on that this node has missed no erasure of stored events, although no peer has confirmed that.
     pub(crate) fn dismiss_doubt(&self) {
         self.knowledge.lock().dismiss_doubt();
     }
@@ -126,7 +127,8 @@ impl Withheld {
         ))
     }
 
-    /// Saves this node's `Knowledge` and the `running` peers for the next start, if either has changed. This blocks.
+    /// Saves, for the next start, what this node knows about missed erasures and which peers are `running`. Does
+    /// nothing if neither has changed. This blocks.
     pub(crate) fn save(&self, running: BTreeSet<u16>) {
         let (record, mut saved) = (Record { knowledge: self.knowledge(), running }, self.saved.lock());
         let Some(file) = self.file.as_ref().filter(|_| saved.as_ref() != Some(&record)) else { return };

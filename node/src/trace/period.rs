@@ -78,7 +78,7 @@ impl Period {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Moment {
     Age(Duration),
-    /// In Unix milliseconds.
+    /// An absolute time, in Unix milliseconds.
     Time(u64),
     /// The latest occurrence of a time of day, in Unix milliseconds.
     TimeOfDay(u64),
@@ -96,7 +96,8 @@ impl Moment {
         }
     }
 
-    /// A time of day that would lie before `start` means its next occurrence, as in "from 14:00 to 14:10" at 14:05.
+    /// Moves a time of day that lies before `start` to the next day. At 14:05, for example, the end of "from 14:00 to
+    /// 14:10" would otherwise mean yesterday's 14:10.
     fn following(self, start: Option<u64>) -> Moment {
         match self {
             Moment::TimeOfDay(time) if Some(time) < start => Moment::Time(time + DAY_MS),
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_has_a_start_an_end_or_a_middle() {
+    fn a_period_is_selected_by_since_until_or_around() {
         let now = timestamp("2026-12-31", "14:05").unwrap();
         let minutes = |texts: [&str; 3]| {
             let period = Period::new(texts.map(|text| Moment::parse(text, now)), now).ok()?;

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_by_time_returns_the_newest_or_the_nearest_notes_of_its_period() {
+    fn a_search_by_time_returns_the_newest_or_the_nearest_entries_of_its_period() {
         let mut record = Record::new(0);
         for (time, subject) in (1..20_000).zip([ann(), stranger()].into_iter().cycle()) {
             record.append(time * 1_000, &Note::new(Kind::Connect, subject, "text"));

@@ -126,7 +126,8 @@ fn memory_pressure_returns_to_normal_after_the_load_ends() {
     // window.
     let file = "[limits]\nmessages_per_second = 0\nbytes_per_second = \"0B\"\n\n[[namespace]]\nname = \"/\"\n\
                 allow_publish = \"anonymous\"\n";
-    // Most of a development build's resident memory is its code, and the kernel decides how much of that it maps.
+    // Derive the memory limit from an idle node's resident memory, because that varies: in a development build it is
+    // mostly code, and the kernel decides how much of that it maps.
     let idle = Node::start_with(&[("STARLING_STORE__KIND", "memory")]);
     let limit = format!("{:.0}MiB", metric(&idle, "process_resident_memory_bytes") / f64::from(1 << 20) + 36.0);
     idle.stop().unwrap();

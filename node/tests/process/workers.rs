@@ -101,7 +101,8 @@ impl Worker {
         worker
     }
 
-    /// Returns a worker that has sent no frame yet, and the head of the node's response.
+    /// Opens a worker connection with an HTTP upgrade. Returns the worker, which has sent no frame yet, and the head of
+    /// the node's response.
     fn upgraded(node: &Node) -> (Worker, String) {
         let mut stream = wire::socket(node.admin).unwrap();
         stream.write_all(&upgrade_request("starling-worker/1", "")).unwrap();

@@ -122,8 +122,8 @@ impl Liveness {
         arrivals.into_iter().for_each(|(node, at)| self.note_seen(node, at));
     }
 
-    /// Whether `node` has just ended a long silence. The messages that arrive from it now may be stale, because they
-    /// may have been queued in the link throughout a network partition.
+    /// Whether data from `node` has just resumed after a long silence. Its messages may then be stale, because they may
+    /// have been queued in the connection throughout a network partition.
     pub(crate) fn follows_long_silence(&self, node: NodeId, now: Instant) -> bool {
         self.long_silence_ended.get(&node).is_some_and(|at| now < *at + RETRY)
     }

@@ -1,7 +1,7 @@
-//! The recent removals from each slot's stored history, by deletions and by sorting.
+//! The recent removals of messages from each slot's stored history: by a deletion, or by re-sorting after a merge.
 //!
-//! The stored frames are the durable record. This cache covers the time in which a backfill page or a merged frame
-//! can still refer to removed frames.
+//! The removals themselves are durably stored as frames. This cache only covers the time in which a backfill page, or a
+//! frame merged from another epoch, can still refer to removed messages.
 
 use std::{
     collections::{BTreeMap, VecDeque},

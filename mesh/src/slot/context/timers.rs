@@ -17,8 +17,8 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 const TICK_MS: u64 = 100;
 /// The most by which a tick comes early to approach a multiple of `TICK`.
 const TICK_SHIFT_MAX: Duration = Duration::from_millis(10);
-/// A heartbeat is sent at the first tick after this interval has passed, or earlier at the first tick after the wall
-/// clock has passed a multiple of the interval.
+/// The longest interval between heartbeats, rounded up to the next tick. A heartbeat goes out earlier if the wall clock
+/// has passed a multiple of this interval, so that all nodes send theirs at about the same time.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_PERIOD_MS);
 const HEARTBEAT_PERIOD_MS: u64 = 250;
 /// A longer interval between two ticks means that this node was paused.
@@ -51,7 +51,7 @@ pub(crate) struct Timers {
     shift: Duration,
     ticks: u32,
     idle_pace: IdlePace,
-    /// When a tick was last late.
+    /// When a periodic tick last came more than `LATE_TICK` after the previous one, a sign that the node was paused.
     late_at: Option<Instant>,
     long_pause_ended: Option<Instant>,
     heartbeat_at: Option<Instant>,
@@ -157,8 +157,8 @@ impl Timers {
         self.ticked.is_some() && self.idle_pace == IdlePace::Usual
     }
 
-    /// When the next heartbeat after the tick at `now` is due. `None` soon after a late tick: that tick restarted the
-    /// peers' failure timeouts, so a silent peer would still look responsive.
+    /// When an idle shard must next wake up to send a heartbeat. `None` soon after this node was paused: the peers'
+    /// failure timeouts were then restarted, so the shard cannot yet tell whether it may skip ticks.
     pub(crate) fn next_heartbeat(&self, now: Instant) -> Option<Instant> {
         let wait = Duration::from_millis(HEARTBEAT_PERIOD_MS - self.now_ms % HEARTBEAT_PERIOD_MS);
         let at = self.heartbeat_at?.min(now + wait);

@@ -60,7 +60,8 @@ pub(crate) enum DedupeCheck {
 struct HighWaterMark {
     generation: u64,
     high: u64,
-    /// Recent replies: the publish's sequence number (`oseq`), epoch and offset.
+    /// The replies to this sender's recent publishes, for answering resends. Each row is a publish's sequence number
+    /// (`oseq`), epoch and offset.
     recent: Rows<3>,
     /// `high` at the start of the previous and of the current period, and the end of the current one.
     period_starts: [u64; 2],
@@ -127,7 +128,8 @@ impl Origins {
         self.resent.record(&source_of(origin), publish, (now, now + RESENT_WINDOW));
     }
 
-    /// The publishes that may also be in another epoch's log, with their positions, as `record_resent` recorded them.
+    /// The publishes that another epoch's log may also hold, with their positions. They are remembered so that merging
+    /// the two epochs after a partition does not duplicate them.
     pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Position)> {
         let publishes = self.resent.iter();
         publishes

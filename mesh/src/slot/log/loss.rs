@@ -1,7 +1,8 @@
 //! How history reports a message that a store has lost and no node could supply.
 //!
-//! `prev` cannot prove such a loss, because it may be only an upper bound. Instead a frame next to the hole carries a
-//! flag, which travels with it to other nodes, other disks and exports.
+//! A frame's `prev` (the offset of its room's previous frame) cannot prove such a loss, because it may be only an upper
+//! bound. Instead, a frame next to the hole carries a flag, which travels with it to other nodes, other disks and
+//! exports.
 
 use std::sync::Arc;
 

@@ -38,8 +38,8 @@ pub trait Retention: Debug + Send + Sync {
         false
     }
 
-    /// Whether the store outlasts the process. An owner without a replica then acknowledges a retained frame only once
-    /// its store has written it.
+    /// Whether the store is on disk, and so survives the process. If so, a slot's owner without a replica acknowledges
+    /// a publish that is to be stored only after the store has written it.
     fn is_on_disk(&self) -> bool {
         false
     }

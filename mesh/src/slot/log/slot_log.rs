@@ -164,7 +164,7 @@ pub(crate) struct SlotLog {
     pub(crate) namespaces: usize,
     /// On the owner: the number of evicted rooms that the replica still has.
     unreported_evictions: usize,
-    /// The highest last offset of a room that was evicted for lack of memory.
+    /// The highest offset of any message in the rooms whose in-memory state was evicted for lack of memory.
     evicted_upto: u64,
     branches: Branches,
     rewrites: Rewrites,

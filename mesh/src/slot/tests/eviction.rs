@@ -61,8 +61,8 @@ fn the_replies_to_an_origin_that_has_stopped_publishing_or_departed_are_forgotte
     assert_eq!(entries(&world), 0, "the node has departed");
 }
 
-/// A test policy that retains every room's messages for a day, and lets only the rooms for a shop's orders be evicted
-/// from memory.
+/// A retention policy for tests. It keeps every room's messages for a day, and lets only the rooms that stand for a
+/// shop's orders be evicted from memory.
 #[derive(Debug)]
 struct Orders;
 
@@ -95,7 +95,7 @@ fn fail_over(world: &mut World) {
 }
 
 #[test]
-fn rooms_beyond_the_memory_limit_lose_their_records_but_no_message_id_or_member() {
+fn eviction_for_lack_of_memory_loses_no_message_id_or_member() {
     let (mut world, rooms) = with_orders();
     let (other, watched, evicted, unused) = (&rooms[0], &rooms[1], &rooms[2], &rooms[41]);
     let members = [(1, watched), (2, watched), (1, unused), (2, unused)];
@@ -119,7 +119,7 @@ fn rooms_beyond_the_memory_limit_lose_their_records_but_no_message_id_or_member(
 }
 
 #[test]
-fn a_replica_with_less_memory_than_its_owner_evicts_records_itself_and_loses_no_message() {
+fn a_replica_with_less_memory_than_its_owner_evicts_rooms_itself_and_loses_no_message() {
     let (mut world, rooms) = with_orders();
     [1, 2].into_iter().for_each(|node| assert!(world.nodes[node].slots.trim_rooms(2_000).1 <= 2_000));
     assert!(copied_rooms(&world, rooms[0].slot()) < 10);

@@ -103,7 +103,7 @@ fn an_idle_shard_wakes_the_others_before_a_silent_owner_times_out_and_replaces_i
 }
 
 #[test]
-fn a_further_shard_sleeps_until_its_sweep_and_does_not_take_that_for_a_pause() {
+fn a_shard_without_heartbeats_skips_ticks_until_its_sweep_and_does_not_count_that_as_a_pause() {
     let (mut world, _, replica) = at_rest();
     let (start, start_ms, slots) = (world.now, world.now_ms, &mut world.nodes[replica].slots);
     slots.cx.config.shard = 2;

@@ -78,7 +78,7 @@ pub(crate) struct NodeFacts {
 /// A recent crash, lost instance or exception, taken from the node's trace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Fault {
-    /// In Unix milliseconds.
+    /// When the fault happened, in Unix milliseconds.
     pub(super) time: u64,
     pub(super) text: String,
 }
@@ -106,7 +106,8 @@ impl NodeFacts {
 }
 
 impl Facts {
-    /// Builds the facts from the readiness probe and the reports of a node of 0.7.0, which has no `/api/status`.
+    /// Builds the status input for a node of 0.7.0, which has no `/api/status`, from its `/readyz` response and its
+    /// cluster and worker reports.
     pub(crate) fn of_probe(readiness: Report, cluster: ClusterReport, workers: WorkersReport) -> Facts {
         let (peers_checks, failed): (Vec<_>, _) =
             readiness.checks.into_iter().filter(|check| !check.ok).partition(|check| check.name == "peers");

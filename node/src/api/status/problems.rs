@@ -3,7 +3,8 @@
 //! Invariants:
 //! - [`list`] performs no I/O and reads no clock.
 //! - A kind always has the same severity.
-//! - A state in which a service can work as intended is at most a warning, so that it blocks no rolling update.
+//! - A state that can be normal for a working service is at most a warning, because a failure would block rolling
+//!   updates.
 
 use std::collections::BTreeSet;
 
@@ -136,7 +137,7 @@ fn of_node(facts: &NodeFacts, cluster: &ClusterReport) -> Vec<Problem> {
     let place = if cluster.members.len() > 1 { format!(" (on {node})") } else { String::new() };
     let is_waiting = failed.iter().any(|check| check.name == "joined");
     let of_check = |Check { name, why, .. }: &Check| match (name.as_str(), why) {
-        // Skip the failed `workers` check, because `of_links` reports the same problem with its reason.
+        // Skip the failed readiness check `workers`, because `of_links` reports the same problem with more detail.
         ("workers", _) => None,
         ("listening", _) if is_waiting => None,
         // A draining node fails its readiness probe before its peers see it as draining. Report it here only until
@@ -217,8 +218,8 @@ fn of_worker(worker: &Worker) -> impl Iterator<Item = Problem> {
     refusing.into_iter().chain(late).map(|(kind, text)| Problem::new(kind, worker.instance(), text))
 }
 
-/// Returns a problem if the cluster cannot safely lose a node. A cluster of one or two nodes never can, so it gets
-/// none. A cluster of three from which a node has left does get the problem, because a rolling restart must then pause.
+/// Returns a problem if the cluster cannot safely lose a node. Clusters of one or two nodes never can, and are exempt.
+/// Nodes that have left still count towards the size, so that a rolling restart of three nodes pauses.
 fn of_safety(cluster: &ClusterReport, has_other_failure: bool) -> Option<Problem> {
     let alive = cluster.members.iter().filter(|member| member.state == MemberState::Alive).count();
     let left = cluster.members.iter().filter(|member| member.state != MemberState::Alive && member.left).count();

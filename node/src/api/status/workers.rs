@@ -1,4 +1,4 @@
-//! Merges the links of each worker, which the nodes report separately.
+//! Merges the reports that each node gives about its connection to a worker into one status per worker.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -22,8 +22,8 @@ static SEARCHES: Semaphore = Semaphore::const_new(1);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// Searches the peer's trace; the reply is an `Excerpt`. A node of 0.7.0 sends this variant and the next under
-    /// their serde aliases if the filter has a room.
+    /// Searches the peer's trace of connection events; the reply is an `Excerpt`. The aliases on this variant and the
+    /// next are the names that a node of 0.7.0 sends when it filters by room.
     #[serde(alias = "SearchRoom")]
     Search(Search),
     /// The reply is [`Polled`].

@@ -95,7 +95,8 @@ pub(super) fn sample(metrics: &Metrics, time: u64) -> Sample {
     }
 }
 
-/// Records the utilization of the workers that send no reports now: the idle ones, and those that are blocked.
+/// Records the event loop utilization of the workers that send no reports themselves: 0% for idle ones, and 100% for
+/// blocked ones.
 pub(super) fn sample_workers(node: &NodeState) {
     let (utilization, now, now_ms) = (&node.metrics.recent.utilization, clock::now(), clock::wall_ms());
     for link in node.workers.links().iter().filter(|link| !link.is_job()) {
@@ -122,8 +123,9 @@ pub(super) fn own(node: &NodeState, steps: Steps) -> Vec<ActivityPoint> {
     steps.intervals().map_while(point).collect()
 }
 
-/// The stored copies of other node processes' traffic statistics, apart from the processes in `except`. They come from
-/// the peer `keeper`, whose copies reach further back, if it is given and replies, and otherwise from this node.
+/// The traffic statistics that other nodes have shared earlier, apart from the node processes in `except`. They are
+/// fetched from the peer `keeper`, which has kept them for longer. Without a `keeper` or its reply, this node's own
+/// copies are used.
 async fn copies(node: &NodeState, keeper: Option<NodeId>, steps: Steps, except: Vec<Run>) -> Vec<Traffic> {
     if let Some(keeper) = keeper {
         let request = serde_json::to_vec(&PeerRequest::Copies { steps, except: except.clone() }).unwrap_or_default();

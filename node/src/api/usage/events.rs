@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_close_name_is_a_misspelling() {
+    fn only_a_similar_event_name_counts_as_a_misspelling() {
         for (a, b) in [("siad", "said"), ("chatMessage", "chat message"), ("mesage", "message"), ("posts", "post")] {
             assert!(is_misspelling(a, b), "{a}");
         }

@@ -71,10 +71,11 @@ async fn share_changes(node: &NodeState, is_stopping: bool) {
     }
 }
 
-/// This node's traffic in the last `seconds`, and the newest sample without its times. The caller compares that sample
-/// to detect a change.
+/// This node's traffic in the last `seconds`, and its newest sample of counters with the time fields zeroed. The caller
+/// compares that sample with the previous one to detect a change.
 fn latest_traffic(node: &NodeState, seconds: u64, is_stopping: bool) -> (Vec<Traffic>, Sample) {
-    // The peers count all clients of a stopping instance as closed when it leaves, so omit its closes here.
+    // Omit the connections that a stopping instance closes, or they would count twice: the peers count all its clients
+    // as closed once it has left.
     let hides_closes = is_stopping && node.settings().config.has_application();
     let (mut all, mut latest) = (Vec::new(), None);
     for (from, time) in Steps::last(seconds, clock::wall_ms()).intervals() {
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_of_0_7_0_reads_an_update_as_a_client_count_and_its_count_is_a_valid_update() {
+    fn updates_are_compatible_with_the_client_counts_of_0_7_0_in_both_directions() {
         let count = r#"{"ordinal":1,"generation":1799400000000,"clients":10,"is_stopping":false}"#;
         let update = Update { traffic: vec![Traffic::default()], ..serde_json::from_str(count).unwrap() };
         let read: ClientCount = serde_json::from_slice(&serde_json::to_vec(&update).unwrap()).unwrap();

@@ -1,4 +1,5 @@
-//! Finds a listed peer that proves the cluster's secret over TCP, but is silent on UDP.
+//! Detects a peer whose UDP traffic is blocked: it proves over TCP that it has the cluster's secret, but does not reply
+//! over UDP.
 //!
 //! An instance that began to serve without such a peer would split the rooms. An address that is silent on both TCP and
 //! UDP is ignored, because it may be stale.

@@ -1,9 +1,9 @@
 //! A shard's share in receiving the packets of other nodes.
 //!
 //! A slot belongs to the same shard on every node that has as many shards, so the reply to a frame usually returns to
-//! the shard that handled the frame. That shard therefore waits for the next packet itself. So does a shard whose
-//! thread has just read from a worker's link that runs over the mesh, because the next packet is likely to continue
-//! that link.
+//! the shard that handled the frame. That shard therefore waits for the next packet itself. A shard also does so after
+//! its thread has read from a worker connection that runs over the mesh, because the next packet probably has more data
+//! of that connection.
 
 use std::{collections::VecDeque, future::pending};
 

@@ -1,11 +1,12 @@
-//! Which broadcasts must precede which. A is a cause of B if a client of B's node had received A before B was sent.
+//! Tracks the causal order of the simulation's broadcasts. Broadcast A is a *cause* of B, and must precede it, if a
+//! client of B's node had received A before B was sent.
 
 use std::collections::BTreeMap;
 
 struct Broadcast {
     node: usize,
-    /// Whether this broadcast must precede the broadcasts that it causes. False if it may wait for a room with history,
-    /// because the operations of other senders can then overtake it.
+    /// Whether clients must receive this broadcast before those that were sent in reaction to it. False if it may be
+    /// delayed by a room with history, because other workers' and emitters' broadcasts can then overtake it.
     is_cause: bool,
     /// For each node that has delivered this broadcast, the number of the first event that was sent after the delivery.
     first_effects: BTreeMap<usize, usize>,

@@ -99,7 +99,8 @@ impl Scenario {
             (Scenario::Chains, 0) => (Incident::Freeze { node }, rng.within(300..800)),
             (Scenario::Chains, 1) => (Incident::Stall { node }, rng.within(300..800)),
             (Scenario::Chains, _) => (Incident::DelayPath { from: rng.index(2) * (NODES - node), to: node }, 150),
-            // Leave out the last two scenarios, which apply only to worker links that run over the mesh.
+            // A mixed run picks a random scenario. Leave out the last two, because they apply only to worker
+            // connections that run over the mesh.
             (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len() - 2)].incident(layout, rng),
         }
     }
@@ -252,8 +253,8 @@ pub(super) struct Features {
     pub(super) only_udp: bool,
     /// A carrier's queue for a peer overflows in a stall.
     pub(super) small_buffer: bool,
-    /// Whether the run checks causal order. Its faults are then too short to let a broadcast overtake one that caused
-    /// it.
+    /// Whether the run checks that no broadcast overtakes one that caused it. Such a run injects only faults that are
+    /// short enough for this guarantee to hold.
     pub(super) causal: bool,
 }
 

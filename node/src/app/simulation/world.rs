@@ -67,8 +67,8 @@ impl World {
         })
     }
 
-    /// Runs traffic with the faults, and then more traffic once the faults affect no client. The first phase must
-    /// settle before the second begins, because new events would help the nodes to detect what they have missed.
+    /// Runs two phases of traffic: one with faults, and one after the faults have ended. The first phase must pass its
+    /// checks before the second begins, because new events would help the nodes to detect what they have missed.
     fn run_phases(&mut self) -> Result<(), String> {
         self.settle()?;
         while !self.ledger.faults.is_empty() {

@@ -1,9 +1,9 @@
-//! The steps of `starling check`: a person tries the page, the node deploys once, and the person tries it again.
+//! The steps of `starling check`: the operator tries the application in a browser, the node redeploys it once, and the
+//! operator tries it again.
 //!
 //! Invariants:
 //! - The node sends no event itself.
-//! - Room memberships are compared before the person tries the page again, because reloading a tab would hide a lost
-//!   room.
+//! - Room memberships are compared before the operator's second try, because reloading a tab would hide a lost room.
 
 mod answers;
 mod tabs;
@@ -29,7 +29,7 @@ const FIRST: &str =
     "Open the page as two users, and act in each tab. Does each tab show the other's presence and action?";
 const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time to wait for a worker's report of unhandled events, which it sends once a second.
+/// How long to wait for a worker's next report of events without a handler. A worker sends one every second.
 const REPORT_TIME: Duration = Duration::from_millis(1_500);
 
 /// Runs the check and then stops the node. Under `starling start` it does nothing.
@@ -55,7 +55,8 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Runs the steps of `starling check` and returns the verdict. An error is the reason why no verdict is possible.
+    /// Runs the steps of `starling check` and returns whether the application passed. An error is the reason why the
+    /// check could not decide that.
     async fn steps(&self) -> Result<CheckResult, String> {
         let mut answers = Answers::open().map_err(|error| format!("cannot read the input: {error}"))?;
         let started = timeout(START_TIMEOUT, self.wait_for_start()).await;
@@ -103,8 +104,8 @@ impl Check<'_> {
         self.node.workers.links().iter().filter(|link| link.takes_clients()).count()
     }
 
-    /// Waits until all processes have linked as workers, or the application has served HTTP for `ATTACH_TIME`. The
-    /// latter is enough because some applications attach Socket.IO only at their first request.
+    /// Waits until all of the application's processes have connected as workers, or it has served HTTP for
+    /// `ATTACH_TIME`. The latter is enough because some applications attach Socket.IO only at their first request.
     async fn wait_for_start(&self) {
         let (application, mut pages_since) = (&self.node.application, None);
         until(|| {
@@ -116,7 +117,7 @@ impl Check<'_> {
         .await;
     }
 
-    /// Fails if the application has clients that the node does not see.
+    /// Fails if clients can reach the application without passing through the node, which then cannot check them.
     fn require_full_view(&self) -> Result<(), String> {
         let sharing = self.node.application.sharing().report(Instant::now().into_std()).unwrap_or_default();
         if let Some(reason) = sharing.stock_because {
@@ -132,7 +133,7 @@ impl Check<'_> {
         ))
     }
 
-    /// The class name of the application's own Socket.IO adapter, if that adapter still carries its broadcasts.
+    /// The class name of the application's own Socket.IO adapter, if the application still broadcasts through it.
     fn kept_adapter(&self) -> Option<String> {
         let adapter = self.node.application.sharing().report(Instant::now().into_std())?.adapter?;
         adapter.name.filter(|_| adapter.mode == AdapterMode::Keep)
@@ -159,8 +160,8 @@ impl Check<'_> {
         self.workers().max(self.processes.into()) > 1 && self.node.settings().config.workers.route_by.is_none()
     }
 
-    /// Prompts the person to try the page before the deploy, and returns whether it works. Repeats the prompt after a
-    /// yes if the open tabs do not make a valid test.
+    /// Asks the operator whether the application works in the browser before the deploy, and returns the answer. Asks
+    /// again after a yes if the open tabs do not make a valid test.
     async fn first_answer(&self, answers: &mut Answers) -> Result<bool, String> {
         loop {
             let is_yes = answers.ask(FIRST).await.ok_or("the input ended before the deploy")?;

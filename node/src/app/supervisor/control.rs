@@ -202,8 +202,8 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
-        // These three requests do not end the port's reservation for good: a migration script also sends them, and the
-        // server that starts after it may lack Starling's preload.
+        // Free the reserved `PORT`. After these three requests it may be reserved again, because a migration script
+        // also sends them, and the server that starts after the script may lack Starling's preload code.
         members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_) | Action::Variables(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {
@@ -255,8 +255,8 @@ impl Control {
 
     async fn listen(&self, site: &Site, addresses: Vec<site::Address>, replace: bool) -> Result<String, String> {
         let node = &self.context;
-        // The worker's start has failed, so make the process serve as a stock server. That does not apply if the node
-        // has a public client port, because the node then forwards to the process.
+        // If the process has failed to start as a Starling worker, tell it to serve as a plain Socket.IO server. Skip
+        // that if the node has a public client port, because the node then forwards requests to the process.
         if let Some(reason) = site.failure().filter(|_| !node.settings().config.has_public_client_port()) {
             return Ok(format!("failed stock {reason}\n"));
         }

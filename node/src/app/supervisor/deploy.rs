@@ -87,7 +87,8 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         let has_peers = node.workers.links().iter().any(|link| link.is_foreign() && link.is_open());
         let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, runners).await.err();
-        // Expect reconnects only if the old processes were stopped. With `linger`, they keep their clients connected.
+        // Expect clients to reconnect only if the old processes were stopped. With a nonzero `options.linger`, those
+        // processes keep running and their clients stay connected.
         if failure.is_none() && options.linger.is_zero() {
             count.note_replaced();
         }

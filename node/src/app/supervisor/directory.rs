@@ -15,7 +15,8 @@ use crate::state::reloads::CURRENT_LINK;
 /// The mode bits of a shared folder such as `/tmp`: sticky, or writable by all.
 const SHARED: u32 = 0o1002;
 
-/// The path of the working directory `resolved` that stays valid across deploys, such as one through a symbolic link.
+/// The path to the application's working directory that stays valid across deploys, such as one through a symbolic link
+/// that a deploy repoints. `resolved` is that directory with all links resolved.
 pub(crate) fn application_directory(resolved: &Path) -> PathBuf {
     choose(resolved, env::var_os("PWD").map(PathBuf::from), &aliases(resolved))
 }

@@ -47,8 +47,8 @@ impl EnvFiles {
     }
 }
 
-/// Checks the `names` of the variables that an application process has loaded itself or received from a script. Objects
-/// if any is a setting that the node does not have.
+/// Reports a problem (`objections::raise`) if the application has Starling settings that the node lacks. `names` are
+/// the variables that an application process has loaded itself or received from a script.
 pub(super) fn check_loaded(node: &NodeState, members: &Members, names: &[String]) -> Result<(), String> {
     let unread = lacking(&node.settings().config, names);
     if unread.is_empty() {
@@ -83,7 +83,8 @@ pub(super) fn check_path(environment: &Environment, lines: &[Vec<String>]) -> Re
     })
 }
 
-/// Applies `check_path` to the processes that the application's start script spawns, until a worker has connected.
+/// Refuses the application if its start script runs `uv` with an environment file whose `PYTHONPATH` Starling would
+/// override. It keeps checking the script's processes until a worker has connected.
 pub(super) async fn watch(environment: &Environment, processes: Processes, workers: Workers<'_>) {
     let (members, mut pause) = (workers.members(), FIRST_PAUSE);
     while preload::has_python() {

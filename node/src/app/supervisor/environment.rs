@@ -26,7 +26,8 @@ use crate::{
 const INSTANCE: &str = "NODE_APP_INSTANCE";
 /// These connect the application to its service manager, so an update does not change them.
 const MANAGER_VARIABLES: [&str; 4] = [INSTANCE, "NODE_CHANNEL_FD", "NODE_CHANNEL_SERIALIZATION_MODE", "NOTIFY_SOCKET"];
-/// The packages of 0.7.0 treat a supervisor as outdated unless it sends this revision and all these settings.
+/// The revision and the capability list that the supervisor announces to the worker package. Worker packages of 0.7.0
+/// treat the supervisor as outdated unless they get this revision and all these capabilities.
 const REVISION: &str = "2";
 const SETTINGS: &str = "own_ports,stock_fallback,auto_link,own_options,placement";
 
@@ -156,8 +157,8 @@ impl Environment {
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
         for (name, value) in [("URL", format!("http://{admin}")), ("KEY", worker_key(config)?)] {
             command.env(format!("STARLING_{name}"), &value);
-            // Under `starling check`, also set a variable that takes precedence, because a script, an environment file
-            // or an emitter's options may point to a running cluster.
+            // Under `starling check`, repeat the value in a variable that overrides all other settings. Otherwise a
+            // script, an environment file or an emitter's options could connect the application to a real cluster.
             command.envs(launch.check.as_ref().map(|_| (format!("STARLING_RUN_CHECK_{name}"), value)));
         }
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
@@ -198,8 +199,8 @@ fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
 }
 
-/// Sets `STARLING_RUN_VARIABLES` to the names of the `STARLING_` variables in `command` and `given`, so that the
-/// process can recognize any others as variables that it has loaded itself.
+/// Sets `STARLING_RUN_VARIABLES` to the names of the `STARLING_` variables in `command` and `given`. The process can
+/// then tell which other such variables came from an environment file or a script.
 fn add_names(command: &mut Command, given: &[OsString]) {
     let names = command.as_std().get_envs().map(|(name, _)| name).chain(given.iter().map(OsString::as_os_str));
     let is_listed = |name: &&str| name.to_ascii_uppercase().starts_with("STARLING_");

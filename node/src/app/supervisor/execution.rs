@@ -50,7 +50,8 @@ const FAREWELL: Duration = Duration::from_secs(2);
 /// shutdown's limit is long, because a service manager applies its own.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the processes that outlive the application's main command may ignore SIGINT, or keep its output pipes open.
+/// How long the supervisor waits for processes that outlive the application's main command: to exit on SIGINT before
+/// they get SIGTERM, and to close the output pipes.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long killed processes may take to end. One that has left the group can keep the output open for ever.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);

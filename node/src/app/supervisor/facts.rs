@@ -1,5 +1,5 @@
-//! Replies to an application process that reports one of its HTTP servers. It adds the facts that only the supervisor
-//! has, and lets `placement` decide whether the node listens on that server's address instead.
+//! Handles an application process's report about one of its HTTP servers. This module adds the facts that only the
+//! supervisor has, and lets `placement` decide whether the node listens on that server's address instead.
 
 use std::collections::BTreeMap;
 

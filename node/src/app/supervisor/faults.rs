@@ -25,7 +25,8 @@ pub(super) struct Faults<'a> {
     /// worker reports its handlers at once, but its counts only each second.
     handled: BTreeSet<String>,
     at_replacement: ByName,
-    /// The links of this node's workers that were taking clients when the last old process was replaced.
+    /// The connections to this node's workers that were taking clients when the last old process was replaced. They are
+    /// kept to detect a crash of a new process.
     links: Vec<Arc<Link>>,
 }
 
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_event_with_a_handler_can_lose_it_even_before_any_run_is_reported() {
+    fn only_an_event_that_had_a_handler_is_reported_as_unhandled_even_if_no_call_was_counted() {
         let mut before = Totals::default();
         before.received.count = 4;
         for had_handler in [true, false] {

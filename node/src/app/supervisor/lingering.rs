@@ -57,8 +57,8 @@ pub(super) struct Predecessors<'a> {
     node: &'a Context,
     control: &'a Control,
     queue: mpsc::UnboundedSender<Predecessor<'a>>,
-    /// For each replaced process that still serves clients, oldest first: its runner's number and its time limit. The
-    /// `Weak` dies when the process ends.
+    /// For each replaced process that still serves clients, oldest first: its index among the application's processes,
+    /// and its deadline. The `Weak` can no longer be upgraded once the process has ended.
     periods: Mutex<Vec<(u16, Weak<Period>)>>,
 }
 
@@ -86,8 +86,8 @@ impl<'a> Predecessors<'a> {
         let _ = self.queue.send(Predecessor { node, control, execution, period });
     }
 
-    /// Lowers to `limit` the time for which the replaced processes of `runner` may keep serving their clients. If
-    /// `limit` is zero, also waits until they have ended.
+    /// Lowers to `limit` the time for which the replaced versions of process number `runner` may keep serving their
+    /// clients. If `limit` is zero, also waits until they have ended.
     pub(super) async fn shorten(&self, runner: u16, limit: Duration) {
         self.periods_of(runner).iter().for_each(|period| period.shorten(limit));
         until(|| !limit.is_zero() || self.periods_of(runner).is_empty()).await;
@@ -120,8 +120,8 @@ impl Predecessor<'_> {
         }
         workers.members().isolate(false);
         control.review_isolation();
-        // Close the unused ports only if some process has requested ports. Without one, they stay open so that clients'
-        // requests wait for the next process.
+        // Close the ports that only the ended process used. If no running process has requested a port, leave them
+        // open, so that clients' requests wait for the next process.
         if control.ports().has_requests() {
             control.ports().close_unused().await;
         }
@@ -163,7 +163,8 @@ async fn linger_as_instance(node: &Context, control: &Control) -> &'static str {
     let remaining = || {
         let executions = Vec::from_iter(control.running().into_iter().map(|members| Workers::new(node, members)));
         let (replaced, current): (Vec<_>, Vec<_>) = executions.iter().partition(|it| it.members().is_replaced());
-        // Repeat the request at each check, so that it also reaches a process that was restarted after a crash.
+        // Tell the workers to keep serving until the instance stops. Repeat that at each check, so that it also reaches
+        // a process that was restarted after a crash.
         current.iter().for_each(|workers| workers.linger(Linger::Stopping));
         let own: BTreeMap<String, Load> = current.into_iter().flat_map(loads).collect();
         period.set_loads(own.clone());
@@ -178,7 +179,7 @@ async fn linger_as_instance(node: &Context, control: &Control) -> &'static str {
     }
 }
 
-/// Whether a process of another instance takes new clients.
+/// Whether a worker of another instance in the cluster is ready to take new clients.
 fn has_ready_peer(node: &Context) -> bool {
     let serves = |link: &Link| link.profile().is_some_and(|profile| node.workers.facts().serves(&profile, false));
     let is_ready = |link: &Link| link.is_open() && !link.is_starting() && !link.is_silent() && !link.lingers();
@@ -211,8 +212,8 @@ async fn holds_for(time: Duration, condition: impl Fn() -> bool) {
     }
 }
 
-/// The clients and routing keys that each worker still has, by worker id. A worker without a link counts as empty,
-/// because it has lost its clients and may be unable to report that.
+/// The clients and `workers.route_by` keys that each worker still has, by worker id. A worker that is not connected to
+/// the node counts as empty, because it has lost its clients and may be unable to report that.
 fn loads(workers: &Workers<'_>) -> BTreeMap<String, Load> {
     let (links, members) = (workers.links(), workers.members());
     let is_linked = |id: &str| links.iter().any(|link| link.hello().id == id);

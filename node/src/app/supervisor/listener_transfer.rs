@@ -1,7 +1,7 @@
 //! The Unix socket on which a process passes its listening socket to the node. `control.md` specifies the exchange.
 //!
-//! If the process closed its socket and the node opened another, the kernel would reset the connections in the backlog,
-//! and refuse those in between.
+//! Without this, the process would close its socket and the node would open another. The kernel would then reset the
+//! connections in the backlog, and refuse those that arrive in between.
 //!
 //! Invariant: unless the node adopts a passed socket, it keeps the socket only while the Unix connection that passed it
 //! is open.

@@ -34,7 +34,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn serve(node: &NodeState, environment: &Environment) -> ! {
-    // `starling check` opens no socket, so that commands still find the real instance in the same folder.
+    // Under `starling check`, open no control socket, so that commands such as `starling reload` still find the real
+    // instance that runs in the same folder.
     if node.settings().config.check_run().is_some() {
         std::future::pending::<!>().await;
     }

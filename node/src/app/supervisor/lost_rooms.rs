@@ -43,10 +43,11 @@ pub(super) struct Loss<'a> {
 }
 
 impl<'a> Loss<'a> {
-    /// Compares the room memberships before and after a deploy. `None` if less than the `tolerated` fraction of the
-    /// expected memberships is missing, or if chance explains the loss. Sockets beyond the earlier number add no
-    /// expected memberships. `left` is the number of clients that left by themselves, and that other users may have
-    /// replaced.
+    /// Compares the room memberships before and after a deploy. Returns `None` if less than the `tolerated` fraction is
+    /// missing, or if chance explains the loss.
+    ///
+    /// The expected total shrinks with the number of sockets, but never grows. `left` is the number of clients that
+    /// disconnected by themselves, and whose place other users may have taken.
     pub(super) fn between(
         before: &'a Memberships,
         after: &'a Memberships,
@@ -56,8 +57,9 @@ impl<'a> Loss<'a> {
         let (all, returned) = (before.sockets().max(1) as f64, after.sockets().min(before.sockets()) as f64);
         let share = returned / all;
         let expected = before.total() as f64 * share;
-        // Treat the reconnected sockets as a sample of the earlier ones, drawn without replacement. Each user that
-        // another may have replaced adds the variance of two sockets.
+        // Estimate how much the total varies by chance. The reconnected sockets count as a sample of the earlier ones,
+        // drawn without replacement. Each user who left may have been replaced by another, which adds the variance of
+        // two sockets.
         let draws = returned * (all - returned) / (all - 1.0).max(1.0) + 2.0 * returned.min(left as f64);
         let deviation = (before.variance() * draws).sqrt();
         let missing = expected - after.total() as f64;
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn without_tolerance_one_membership_is_a_loss_and_renamed_rooms_are_not_named() {
+    fn without_tolerance_one_missing_membership_is_a_loss_and_renamed_rooms_are_not_listed() {
         let found = loss(&[(99, "a"), (1, "x")], &[(97, "a"), (2, ""), (1, "y")], 0.0, 0);
         assert_eq!(found.as_deref(), Some(r#"the room "a""#));
     }

@@ -17,7 +17,8 @@ use tokio::sync::watch;
 use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
 use crate::state::application::{lingering::Load, sharing::AdapterUse};
 
-/// The most distinct warnings that the application would give wrong results, for one run of its command.
+/// The limit on the distinct warnings of the kind "the application would give wrong results" that are reported for one
+/// run of its command.
 const OBJECTIONS_MAX: usize = 16;
 
 /// A worker with an open control connection.
@@ -33,8 +34,8 @@ pub(super) struct Member {
     pub(super) settled: Option<bool>,
     pub(super) drained: bool,
     pub(super) can_linger: bool,
-    /// The numbers of clients and routing keys that the worker last reported, while it finishes its clients before a
-    /// stop.
+    /// The numbers of clients and `workers.route_by` keys that the worker last reported. A worker reports them while it
+    /// serves its remaining clients before a stop.
     pub(super) load: Option<Load>,
 }
 
@@ -44,7 +45,8 @@ impl Member {
     }
 }
 
-/// How much a worker's application behaves like a single stock server.
+/// How closely a worker resembles a standalone Socket.IO server. `Shared` is the default: its broadcasts reach the
+/// clients of all workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Kind {
     #[default]
@@ -77,8 +79,8 @@ struct Settle {
 pub(super) enum Linger {
     #[default]
     No,
-    /// A replacement process is starting. The workers already hold on to their `workers.route_by` keys, which the new
-    /// process could otherwise get when a client reconnects.
+    /// A replacement process is starting. The old workers already keep their `workers.route_by` keys, so that a key
+    /// does not pass to the new process when a client reconnects.
     Soon,
     /// A replacement process has taken over the new clients and the HTTP requests.
     Replaced,
@@ -87,7 +89,8 @@ pub(super) enum Linger {
 }
 
 impl Linger {
-    /// The arguments (0 or 1) of the control requests `keep` and `linger` for this state.
+    /// The arguments (0 or 1) of two control requests in this state: `keep` (hold on to the `workers.route_by` keys)
+    /// and `linger` (keep serving the connected clients).
     fn flags(self) -> [u8; 2] {
         match self {
             Linger::No => [0, 0],
@@ -101,10 +104,10 @@ impl Linger {
 pub(super) struct Requests {
     /// Whether old and new processes run side by side, and must not reach each other's clients.
     is_isolated: bool,
-    /// Whether the execution has several workers, which must not reach each other's clients.
+    /// Whether this run of the command has several workers whose broadcasts must each reach only their own clients.
     is_divided: bool,
-    /// Whether a replaced process still serves its clients in isolation, so that no process may reach another's
-    /// clients.
+    /// Whether an old process from before a reload still serves its own clients separately. The broadcasts of every
+    /// process must then reach only its own clients.
     is_beside_lingering: bool,
     is_leaving: bool,
     linger: Linger,
@@ -245,8 +248,8 @@ impl Members {
         self.requests.borrow().linger == Linger::Replaced
     }
 
-    /// Makes all `executions` (runs of the application's command) limit their broadcasts to their own clients, for as
-    /// long as a replaced run with that limit still serves clients.
+    /// Limits the broadcasts of all `executions` (runs of the application's command) to their own clients, or lifts
+    /// that limit. It applies while an old, replaced run that has the same limit still serves clients.
     pub(super) fn review_isolation(executions: &[Arc<Members>]) {
         let is_needed = executions.iter().any(|members| members.is_replaced() && members.requests.borrow().is_isolated);
         for members in executions {

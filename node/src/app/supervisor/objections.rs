@@ -7,8 +7,8 @@
 use super::members::Members;
 use crate::state::NodeState;
 
-/// Handles a `reason` why the application would give wrong results. Fails with it if stopping this run of the
-/// application would interrupt no service, and otherwise reports it once.
+/// Handles a `reason` why the application would give wrong results. If this run of the application can still be stopped
+/// without interrupting service, returns the reason as an error. Otherwise only reports it, once.
 pub(super) fn raise(node: &NodeState, members: &Members, reason: &str) -> Result<(), String> {
     let reason = reason.replace(char::is_control, " ");
     if members.is_on_trial() {

@@ -23,8 +23,8 @@ const UNDECIDED: &str = "the application runs several processes without an adapt
 /// How long the first child process of a Node.js `cluster` without an adapter waits for a second child before it takes
 /// clients.
 const SIBLING_TIME: Duration = Duration::from_secs(2);
-/// How long several processes without an adapter may serve before the supervisor objects. In this time an old process
-/// can exit, or the application can set its adapter.
+/// How long several processes without an adapter may serve before the supervisor treats that as a misconfiguration. In
+/// this time an old process can exit, or the application can set its adapter.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Replaces `TIMEOUT` if the application has loaded an adapter's package, because it may be waiting for the adapter's
 /// database.
@@ -42,8 +42,8 @@ pub(super) fn is_undecided(config: &NodeConfig) -> bool {
             .is_some_and(|it| it.adapter.is_none() && it.processes == 1 && !it.recover && !it.resume)
 }
 
-/// Objects if the application's server, such as Gunicorn, is configured to run several `processes` without an adapter,
-/// and the operator has not chosen whether they share their rooms.
+/// Reports a misconfiguration (`objections::raise`) if the application's server, such as Gunicorn, is set to run
+/// several `processes` without an adapter, and the operator has not chosen whether they share their rooms.
 pub(super) fn check(node: &NodeState, members: &Members, has_adapter: bool, processes: u32) -> Result<(), String> {
     if processes > 1 && !has_adapter && is_undecided(&node.settings().config) {
         return objections::raise(node, members, UNDECIDED);
@@ -51,8 +51,8 @@ pub(super) fn check(node: &NodeState, members: &Members, has_adapter: bool, proc
     Ok(())
 }
 
-/// Completes after objecting that several of the application's processes serve clients without an adapter. It objects
-/// only if the operator has not chosen whether they share their rooms.
+/// Watches for several of the application's processes serving clients without an adapter, and then reports a
+/// misconfiguration. Returns without a report if the operator has chosen whether they share their rooms.
 pub(super) async fn watch(node: &NodeState, members: &Members) {
     while is_undecided(&node.settings().config) {
         members.until(|all| all.values().filter(|member| member.lacks_adapter()).count() > 1).await;

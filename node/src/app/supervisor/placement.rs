@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - [`place`] has no I/O, and `placement/table.txt` has its outcomes.
-//! - A server that may exist only for health checks or metrics is refused only on evidence that it is the application,
-//!   or if a readiness probe would reach it.
+//! - A server might exist only for health checks or metrics. So it is refused only if there is evidence that it is the
+//!   main application, or if a readiness probe would reach it.
 
 use serde::Deserialize;
 
@@ -113,7 +113,7 @@ pub(super) enum Placement {
     /// The node listens on the server's address, and forwards HTTP requests to it until the application attaches
     /// Socket.IO.
     AwaitSocketIo,
-    /// The server listens by itself, because it is not taken for the application's main server.
+    /// The server keeps its own listening socket, because it does not seem to be the application's main server.
     Aside,
     /// The server listens by itself, and gets a test request that shows whether it serves Socket.IO.
     Test,
@@ -135,8 +135,8 @@ enum Role {
 
 pub(super) fn place(server: &Server, command: &Command) -> Placement {
     let role = role(server, command);
-    // Apply the stricter rules if a cluster's readiness probe could reach this server, or if `--port` identifies it as
-    // the application.
+    // In strict mode, a server that cannot become a worker may be tested or refused instead of being left alone. That
+    // applies if a cluster's readiness probe could reach it, or if `--port` identifies it as the application.
     let is_strict = command.is_in_cluster || server.has(command.port_for_worker());
     let stock = || as_stock(server.obstacle.as_deref().unwrap_or(NO_SOCKET_IO), command);
     match (server.socket_io, server.hooks) {
@@ -150,14 +150,15 @@ pub(super) fn place(server: &Server, command: &Command) -> Placement {
         (SocketIo::Bundled, _) => Placement::Aside,
         (SocketIo::Hidden, Hooks::Installed) if is_strict && is_evidently_main(server, role) => stock(),
         (_, Hooks::Installed) if may_wait(server, command, role) => Placement::AwaitSocketIo,
-        // The server needs a port that the node holds, so fall back to a stock server, for which the node releases the
-        // port.
+        // The server wants a port that the node holds. Run it as a plain Socket.IO server, which makes the node release
+        // that port.
         (_, Hooks::Installed) if server.has_one_of(&command.held) => stock(),
         _ if role == Role::Other || command.needs_worker.is_none() => Placement::Aside,
         (SocketIo::Hidden, Hooks::Installed) => test_if(server.ports.iter().any(|port| *port != 0)),
         (SocketIo::Absent, Hooks::Installed) => Placement::Aside,
         _ if !is_strict => Placement::Aside,
-        // Send no test request to another port of an unknown library, because that port may be a debugger's.
+        // Send the Engine.IO test request only to the application's port or to a known HTTP library. Any other port may
+        // belong to a debugger.
         (SocketIo::Hidden, Hooks::Unsupported) => test_if(role == Role::Main || server.library.is_some()),
         (SocketIo::Absent, Hooks::Unsupported) => test_if(role == Role::Main && server.library.is_some()),
         (_, Hooks::Lost) => stock(),

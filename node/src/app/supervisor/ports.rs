@@ -28,7 +28,8 @@ impl<'a> Ports<'a> {
         own.close(|held| is_in_the_way(held) && !self.is_requested(held)).await;
         apply_certificate(self.node, site, bindings);
         let mut further = bindings.iter().filter(|new| !overlap(new.address, client_port));
-        // `starling check` must not share a port, because it would take clients from a running instance.
+        // Under `starling check`, bind the ports exclusively, because a shared port would take clients from a real
+        // instance that listens there.
         let may_share = self.node.settings().config.check_run().is_none();
         if let Err(error) = further.try_for_each(|binding| own.add(*binding, may_share)) {
             own.close(|held| bindings.contains(held) && !self.is_requested(held)).await;

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or
 //!   signalled, a failure returns the clients to it.
-//! - With a `linger` duration, the old process keeps its clients and stops later. A process that still runs from an
-//!   earlier reload is stopped early only by a deploy that succeeds, or that stops the old processes first.
+//! - With a `linger` duration, the old process keeps serving its clients for up to that long. A later deploy cuts that
+//!   time short only if it succeeds, or if it stops the old processes before starting new ones.
 //! - A process is never stopped merely because it is slow to start.
 
 use std::{pin::pin, time::Duration};
@@ -290,7 +290,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
         lingers
     }
 
-    /// Applies this deploy's `linger` time limit to the old processes that still serve clients after earlier reloads.
+    /// Shortens the time left to old processes from earlier reloads, which still serve clients, to this deploy's
+    /// `--linger` duration.
     fn limit_predecessors(&self) -> impl Future<Output = ()> + use<'s, 'a> {
         self.predecessors.shorten(self.runner.number(), self.options.linger)
     }

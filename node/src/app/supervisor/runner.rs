@@ -25,10 +25,10 @@ use crate::{
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
-/// The supervisor may still reject the application's first process until it has served for this long, because it may
-/// fork its children one by one, and a problem may show only then.
+/// For how long after it starts to serve, the application's first process may still be stopped as misconfigured. It may
+/// fork its children one by one, so a problem can show late.
 const TRIAL: Duration = Duration::from_secs(10);
-/// A process's start may take this many times as long as the previous start.
+/// A new process is expected to serve within this multiple of the previous process's startup time.
 const START_FACTOR: u32 = 2;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -54,7 +54,7 @@ pub(super) struct Runner<'a> {
     has_served: bool,
     /// The port that the last process to serve has requested.
     port: Option<u16>,
-    /// How long the last process that served took from its start until it served.
+    /// The startup time of the last process that began to serve.
     last_start: Duration,
 }
 

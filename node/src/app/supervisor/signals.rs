@@ -1,6 +1,6 @@
-//! The signals that the supervisor receives. The node starts its shutdown at the first SIGINT or SIGTERM, and the
-//! second one kills the application. With `drain.linger`, an initial SIGTERM only starts that period, and does not
-//! count as the first.
+//! The signals that the supervisor receives. The first SIGINT or SIGTERM starts the node's shutdown, and the second
+//! kills the application. If `drain.linger` is set, an initial SIGTERM is not counted: it only starts that period, in
+//! which the application keeps serving its clients.
 
 use std::{
     io,

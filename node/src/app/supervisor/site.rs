@@ -61,9 +61,9 @@ pub(super) enum Action {
     Loaded(u32),
     /// The names of the `STARLING_` variables that the process has, although the supervisor has not passed them.
     Variables(Vec<String>),
-    /// The process would give wrong results for this reason.
+    /// The process reports why the application would give wrong results under Starling.
     Objection(String),
-    /// The process has a further Socket.IO server at this path, which stays a stock server.
+    /// The process has an additional Socket.IO server at this path, which Starling does not take over.
     FurtherServer(String),
     /// A child process of a Node.js `cluster` without an adapter requests permission to take clients.
     Admit(IgnoredAny),

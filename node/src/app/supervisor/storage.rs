@@ -1,8 +1,8 @@
 //! Reports where the application's history is stored, and refuses a start that would get another service's history or
 //! lose its own.
 //!
-//! Invariant: only the application's first request to listen is checked against the ports recorded with the history.
-//! After that, the application may move to any port.
+//! Invariant: a store folder records the ports of the service that last used it. They are compared only with the first
+//! ports that the application requests, so it may later move to any port.
 
 use anyhow::bail;
 
@@ -34,8 +34,8 @@ pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
     }
 }
 
-/// Fails if the application's command has changed and would start with an empty history, while the store folder of the
-/// earlier command has events. The check passes if a peer serves, because that peer has the events too.
+/// Fails if the application's command has changed, so that it would get a new, empty store folder while the old
+/// command's folder has events. It does not fail if a peer is serving, because that peer has the events too.
 pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
     let settings = node.settings();
     let other = settings.config.launch.as_ref().and_then(|launch| launch.store.left_behind.as_ref());

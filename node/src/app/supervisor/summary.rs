@@ -1,4 +1,4 @@
-//! Counts what a deploy has done to this node's clients, and gives its verdict.
+//! Counts what a deploy has done to this node's clients, and warns about lost rooms and broken events.
 //!
 //! Invariant: a problem found here is only a warning. It never fails the deploy, because the old processes are gone by
 //! then.

@@ -95,8 +95,8 @@ pub(super) async fn watch(
     members.reservation().release(true);
 }
 
-/// Explains why the application has exited on finding its port taken, if the node had reserved that port because the
-/// worker package was not loaded.
+/// If the node has blocked the application's port because the worker package was not loaded, returns that reason. It
+/// explains why the application has exited with "address in use".
 pub(super) fn reason_for_taken_port(node: &NodeState, environment: &Environment, members: &Members) -> Option<String> {
     let is_silent = !members.reservation().has_ended() && members.site().loaded().is_empty();
     let of_named_port = node.application.ports().reserved_port().filter(|_| is_silent).map(|port| {
@@ -169,8 +169,8 @@ fn listeners(lacking: &[(u32, Absence)]) -> Vec<(SocketAddr, Absence)> {
     listeners
 }
 
-/// Decides on each server that listens without the worker package, and returns the reason for the first refusal.
-/// `common` has the facts that hold for all `listeners`.
+/// Checks each server that listens without the worker package, and returns the reason why the first unacceptable one
+/// must not serve. `common` has the facts that hold for all `listeners`.
 async fn find_refusal(
     listeners: Vec<(SocketAddr, Absence)>,
     common: &Server,

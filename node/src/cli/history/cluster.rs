@@ -103,7 +103,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// How many of these messages of one slot are within the cluster's retention.
+    /// How many of these messages, all from one slot, the cluster's retention limits would keep if they were restored.
     pub(super) fn count_retained(&self, frames: Vec<EncodedFrame>) -> Result<usize, AdminError> {
         let request = RestoreRequest { frames, dry_run: true };
         Ok(retry(|| self.restore.post::<RestoreAnswer>(&request))?.added)

@@ -130,7 +130,7 @@ fn scan(cluster: &Cluster<'_>, slots: &[u16]) -> anyhow::Result<Vec<Stored>> {
     for ((namespace, room), Stored { events, newest_ms, .. }) in rooms.into_iter().filter(|(_, it)| it.events > 0) {
         let (name, room) = value_log::parse(&room).map_or((None, &*room), |(name, room)| (Some(name), room));
         let stored = merged.entry((namespace, room.to_owned())).or_default();
-        // Count a retained event once, although its hidden room also stores the older events that it has replaced.
+        // Count a `replay.retain` event once per name, although the store also holds older events of that name.
         let events = if name.is_some() { 1 } else { events };
         (stored.events, stored.newest_ms) = (stored.events + events, stored.newest_ms.max(newest_ms));
         stored.retained.extend(name.map(str::to_owned));

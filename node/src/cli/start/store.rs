@@ -101,8 +101,8 @@ impl Home {
         let mut record = Record { port_variable: Some(self.port_variable.clone()), ..earlier.clone() };
         if let Some(secret) = configured.secret() {
             record.cluster = configured.cluster.seeds.iter().cloned().chain(secret.fingerprints()).collect();
-            // The folder belongs to the same cluster if a seed or a secret still matches, so either can change, but not
-            // both at once.
+            // The folder belongs to this cluster if a seed address or a secret matches what the folder has recorded.
+            // The operator can therefore change the seeds or the secret, but not both at once.
             let is_same = earlier.cluster.is_empty() || earlier.cluster.iter().any(|it| record.cluster.contains(it));
             ensure!(is_same || !has_events(folder), "{name} belongs to a cluster with another name and another secret");
         }

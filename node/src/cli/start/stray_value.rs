@@ -1,4 +1,5 @@
-//! Finds a flag's surplus value that would be run as the application, as in `start --balance true -- node server.js`.
+//! Detects a value given to a flag that takes none, which would be run as the application's command. An example is
+//! `true` in `start --balance true -- node server.js`.
 //!
 //! The `--` before the command is optional, and a command may have its own, as in `start --recover npm start -- -p 80`.
 //!

@@ -77,7 +77,7 @@ pub(super) struct Total {
 pub(super) struct Row {
     pub(super) node: String,
     pub(super) state: &'static str,
-    /// Whether no failure concerns this node.
+    /// Whether none of the cluster's problems with the severity `Failure` concerns this node.
     pub(super) is_well: bool,
     pub(super) connections: Option<u64>,
     pub(super) published_per_second: Option<f64>,

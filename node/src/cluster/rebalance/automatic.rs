@@ -57,7 +57,7 @@ pub(crate) fn reply(local: &Rebalancer, request: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// Samples this node's load, and coordinates an automatic rebalance when one is needed and falls to this node. Never
+/// Samples this node's load, and runs an automatic rebalance when one is needed and this node is its coordinator. Never
 /// returns.
 pub(crate) async fn run(coordinator: Coordinator) {
     let Coordinator { context, local, .. } = &coordinator;
@@ -114,8 +114,8 @@ async fn consider(coordinator: &Coordinator) {
         Decision::Move(_) | Decision::Later => false,
         Decision::Stay => true,
     };
-    // Check again that the comparison of connection counts is due. If the membership has changed meanwhile, another
-    // comparison must follow later.
+    // Mark the comparison of the nodes' connection counts as done only if it is still due. If the membership changed
+    // while it ran, another comparison must follow.
     if is_decided && !relieves && local.watch(|watch| watch.is_comparison_due()) {
         local.watch(Watch::note_compared);
     }

@@ -1,12 +1,13 @@
 //! Decides from the nodes' load reports whether an automatic rebalance begins. It performs no I/O.
 //!
 //! Invariants:
-//! - Nothing moves unless every node is ready, no rollout is under way, and some node has no backlog.
+//! - No client is moved unless every node is ready, no rollout is under way, and some node's workers can take more.
 //! - In an overload, only the overloaded nodes disconnect clients. The one with the lowest ordinal coordinates.
 //! - An overload that begins soon after a rebalance may be caused by the moved clients. That node then disconnects only
 //!   its excess over the mean, so that one heavy user cannot drive the other clients from node to node.
-//! - A node that a rebalance has given too many clients disconnects at most as many as it has gained. It does so only
-//!   within `OVERSHOOT_S` of that rebalance, and such corrections do not extend the period.
+//! - If a rebalance has overloaded a node with the moved clients, that node disconnects at most as many as it has
+//!   gained. It does so only within `OVERSHOOT_S` of that rebalance, and such a correction does not restart this
+//!   period.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +43,8 @@ pub(super) struct LoadReport {
     /// The largest size of the cluster before members recently left. Nodes that join up to that size are replacements,
     /// and not growth.
     pub(super) former_size: usize,
-    /// Whether the node's `cluster.balance` is `even`.
+    /// Whether the node has `cluster.balance = "even"`, which also rebalances for a sustained queueing delay or for
+    /// uneven connection counts.
     pub(super) evens: bool,
     /// Whether the node's workers have so little queueing delay that they can take more clients.
     pub(super) is_calm: bool,
@@ -102,16 +104,17 @@ pub(super) fn for_overload(nodes: &[LoadReport], even: &Plan) -> Decision {
     let plan = |motive, limit: &dyn Fn(&LoadReport) -> Option<u64>| {
         let limits: Vec<u64> = nodes.iter().map(|it| limit(it).unwrap_or(0)).collect();
         let leader = limits.iter().position(|limit| *limit > 0)?;
-        // With the target 0, an overloaded node disconnects its whole limit, even if it then falls below the mean.
+        // A node stops disconnecting when its connection count reaches `target`. With 0, an overloaded node disconnects
+        // as many clients as its entry in `limits` allows, even if it falls below the mean.
         Some(Decision::Move(Move { motive, plan: Plan { mean: even.mean, target: 0, limits }, leader }))
     };
-    // Unless `cluster.balance` is `even`, a node reports `Motive::Wait` only after it has seen the cluster grow.
-    // Confirm that growth with all nodes, because it may have been the start of a rollout, or the return of a node
-    // whose departure only others have seen.
+    // Unless `cluster.balance` is `even`, a sustained queueing delay (`Motive::Wait`) moves clients only after the
+    // cluster has grown. All nodes must confirm that growth, because one node alone can mistake a rollout or a
+    // returning node for it.
     let is_larger = nodes.iter().all(|it| it.former_size < nodes.len());
     let is_overloaded = |it: &LoadReport| it.overload.is_some_and(|why| why != Motive::Wait || it.evens || is_larger);
-    // A node with a growing backlog disconnects two thirds of its clients. If all left, as on a plain Socket.IO server,
-    // they would overload the other nodes while this one takes no handshakes.
+    // A node with a growing backlog disconnects two thirds of its clients. If all of them left, they would overload the
+    // other nodes while this one is still too busy to accept handshakes.
     let most =
         |it: &LoadReport| (it.overload == Some(Motive::Backlog) && !follows(it)).then(|| it.sessions - it.sessions / 3);
     // Disconnect a third more than the excess over the mean, because some clients reconnect to the same node, and its

@@ -1,6 +1,7 @@
 //! Tracks the queueing delay of this instance's workers, and decides whether it shows an overload. It performs no I/O.
 //!
-//! Invariant: only processes that handle packets throughout count as overloaded, so one long computation does not.
+//! Invariant: a worker counts as overloaded only if it keeps handling packets while the delay is high. One long
+//! computation that blocks it is therefore no overload.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -22,7 +23,7 @@ pub(super) struct Gauge {
     /// The last samples of the queueing delay, oldest first. A sample below `CALM` or a blocked worker clears them.
     waits: VecDeque<Duration>,
     latest: Duration,
-    /// For how many consecutive samples, one per second, the queueing delay has been at least `BEHIND`.
+    /// For how many consecutive samples, one per second, the queueing delay has been at least `BEHIND` (one second).
     behind_s: u64,
     /// The time since this node began to disconnect clients. `None` once the workers have handled the packets that were
     /// queued before then.
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_move_only_the_wait_of_later_packets_counts() {
+    fn after_a_rebalance_only_the_queueing_delay_of_later_packets_counts() {
         let mut gauge = Gauge::default();
         gauge.restart();
         let first = (1..100).find(|second| {
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_wait_rises_only_if_it_lasts_and_grows() {
+    fn a_short_queueing_delay_counts_as_rising_only_if_it_persists_and_grows() {
         let rises = |waits: [u64; 6]| {
             let mut gauge = Gauge::default();
             for ms in waits {
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_shrinks_or_stays_is_no_backlog() {
+    fn a_shrinking_or_constant_queueing_delay_is_no_backlog() {
         for step in [0, 300] {
             let found = findings((0..60).map(|second| (50_000 - second * step, false)));
             assert!(!found.contains(&Some(Motive::Backlog)), "{step}");

@@ -18,8 +18,8 @@ const DOUBLINGS_MAX: u32 = 5;
 /// Rebalancing gives up once this many clients have been disconnected without effect. Fewer could all reconnect to
 /// their old nodes by chance.
 const FUTILE_MAX: u64 = 10;
-/// For this many seconds after the cluster has grown, a sustained queueing delay triggers a rebalance even with
-/// `Balancing::Backlog`.
+/// For this many seconds after the cluster has grown, a sustained queueing delay triggers a rebalance even with the
+/// default `cluster.balance`. That default otherwise reacts only to a delay beyond the ping timeout.
 const GROWTH_S: u64 = 120;
 /// A joining node counts as growth of the cluster only if this node had clients this many seconds earlier. Otherwise
 /// the cluster is still forming.
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn small_moves_without_an_effect_add_up() {
+    fn the_clients_of_ineffective_rebalances_add_up_until_the_node_gives_up() {
         let mut watch = Watch::default();
         let results = [(6, false), (6, true), (6, false), (6, false)];
         assert_eq!(
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn only_recent_sessions_count_as_gained_and_an_overshoot_is_no_new_relief() {
+    fn only_recent_sessions_count_as_gained_and_correcting_an_overshoot_is_not_recorded_as_an_overload() {
         let mut watch = Watch::default();
         assert_eq!(pass(&mut watch, 600, &[1]).gained, OVERSHOOT_S - 1);
         for (motive, ago) in [(Motive::Backlog, 10), (Motive::Overshoot, 20)] {
@@ -215,8 +215,8 @@ mod tests {
         }
     }
 
-    /// Calls `pass` for each step. Returns whether the sustained queueing delay then counts as an overload with the
-    /// default `cluster.balance`.
+    /// Feeds samples with a high queueing delay to `watch`. Each step is a number of seconds and the members'
+    /// generations. Returns whether that delay then counts as an overload with the default `cluster.balance`.
     fn counts_wait(watch: &mut Watch, steps: &[(u64, &[u64])]) -> bool {
         for (seconds, generations) in steps {
             pass(watch, *seconds, generations);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sustained_queueing_delay_moves_clients_only_on_request() {
+    fn without_cluster_growth_a_sustained_queueing_delay_moves_clients_only_with_balance_even() {
         let mut watch = Watch::default();
         assert_eq!(pass(&mut watch, 30, &[1]).overload, Some(Motive::Wait));
         for balancing in [Balancing::Never, Balancing::Backlog] {

@@ -109,8 +109,9 @@ impl HookReply {
         }
         let on_connect = move |socket: &mut Socket<'_>| {
             on_connect(socket);
-            // Disconnect if a join exceeded the room limit. The earlier count could not include the rooms of a
-            // recovered session or of the embedding program.
+            // Disconnect the socket if one of the reply's joins exceeded the room limit. `count_first_rooms` cannot
+            // rule that out, because it omits the rooms of a recovered session and those that the embedding program
+            // adds.
             let finish = |socket: &mut Socket<'_>, refusal: Option<Refused>| {
                 if refusal.is_some() {
                     socket.disconnect();

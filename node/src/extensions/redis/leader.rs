@@ -146,9 +146,9 @@ impl Election {
         due.into_iter().chain(self.awaited.as_ref().map(|other| other.until)).min()
     }
 
-    /// Handles a new subscription to the election channel. With `is_vacant`, this node claims leadership at once. That
-    /// is set if no other node takes part, or if this node led when its connection broke, as the others' connections
-    /// probably did too.
+    /// Handles a new subscription to the leader election channel. With `is_vacant`, this node claims leadership at once
+    /// instead of waiting for `LEADER_TIMEOUT`. The caller sets that if no other node is subscribed, or if this node
+    /// was the leader when its Redis connection broke.
     pub(crate) fn handle_connected(&mut self, is_vacant: bool, now: Instant) {
         self.state = State::Follower(if is_vacant { now } else { now + LEADER_TIMEOUT });
     }

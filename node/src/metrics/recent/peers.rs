@@ -1,6 +1,7 @@
 //! Copies of the other nodes' traffic, so that the charts keep the past of a node that has stopped or was lost.
 //!
-//! A peer sends its traffic only when something has changed. Its last gauges therefore hold for as long as it runs.
+//! A peer sends its traffic only when something has changed. Its last gauge values, such as the connection count,
+//! therefore stay valid for as long as it runs.
 //!
 //! Invariant: the copies cover at most an hour, and take about [`BYTES_MAX`] at most.
 
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn many_busy_peers_share_the_bound() {
+    fn the_traffic_of_many_busy_peers_stays_within_the_memory_limit() {
         let peers = PeerTraffic::default();
         let points = Vec::from_iter((1..=1_800).map(|step| point(2 * step, 1_000, 1_000)));
         (0..40).for_each(|ordinal| peers.record((ordinal, 1), &points, 3_600));

@@ -12,7 +12,7 @@ const STEPS_MAX: u64 = 180;
 /// How long after an interval's end a chart includes it, so that all nodes have had time to take their sample.
 const SAMPLING_MS: u64 = 500;
 
-/// `count` intervals of `seconds` each. The last ends at the Unix second `end`.
+/// The time axis of a chart: `count` intervals of `seconds` each. The last ends at the Unix second `end`.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Steps {
     end: u64,
@@ -21,7 +21,8 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    /// The intervals of the last `period` seconds that have a sample at their end.
+    /// The chart intervals for the last `period` seconds. They end at the latest interval boundary for which the nodes
+    /// have taken their samples.
     pub(crate) fn last(period: u64, now_ms: u64) -> Steps {
         let seconds = period.div_ceil(STEPS_MAX).max(1).next_multiple_of(SAMPLE_SECONDS);
         let now = now_ms.saturating_sub(SAMPLING_MS) / 1_000;

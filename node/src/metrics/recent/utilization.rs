@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_report_fills_its_seconds_and_the_busiest_worker_counts() {
+    fn a_late_report_applies_to_the_seconds_that_it_covers_and_the_busiest_worker_counts() {
         let utilization = Utilization::default();
         (100..120).for_each(|second| utilization.record(10, 0, second * 1_000));
         utilization.record(100, 9_000, 119_500);

@@ -34,8 +34,9 @@ enum RelayError {
     Pipe(#[from] PipeError),
 }
 
-/// Connects the pipe of a forwarded poll or POST (`edge`) to a pipe to the node that now has its session (`owner`).
-/// Data and stream ends pass unchanged, so both nodes confirm and cancel the request as if they were linked directly.
+/// Relays a forwarded poll or POST whose session has moved on. `edge` is the stream from the node that received the
+/// request, and `owner` the stream to the session's new node. Data and end of stream pass unchanged, so both nodes
+/// confirm and cancel the request as if they were connected directly.
 pub(super) async fn splice(edge: &Pipe, owner: &Pipe) {
     let mut reply = pin!(copy(owner, edge));
     let mut request = pin!(copy(edge, owner));

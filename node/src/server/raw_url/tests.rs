@@ -75,7 +75,7 @@ fn input_that_was_not_read_is_returned_with_the_connection() {
 }
 
 #[test]
-fn only_a_websocket_upgrade_over_http_1_0_gets_another_version() {
+fn only_a_websocket_upgrade_is_rewritten_from_http_1_0_to_1_1() {
     let upgrade = "GET / HTTP/1.0\r\nHost: a\r\nUPGRADE: WebSocket\r\n\r\n";
     let unchanged = [
         "GET / HTTP/1.0\r\nConnection: upgrade\r\n\r\n".to_owned(),

@@ -115,8 +115,9 @@ impl FirstRequest {
         if is_cautious {
             check_repeatable(request, &self.findings)?;
         }
-        // The application may keep per-user state on this instance, unless its middleware has loaded a session. The
-        // other instance must then load the same session, which proves that they share a store.
+        // The application may keep per-user state in this instance's memory, which a move would lose. That is ruled out
+        // if its middleware has loaded a web session: the move then requires the other instance to load the same one,
+        // which proves that they share a session store.
         let may_rely_on_instance = is_cautious && acceptance.is_some() && !self.findings.session;
         if node.move_policy.is_paused(clock::now()) {
             return Err(RelayCause::Identity);
@@ -131,8 +132,8 @@ impl FirstRequest {
             // one second for its CONNECT.
             upgrades_at_once: !session.is_python && upgrades_at_once(request),
             may_rely_on_instance,
-            // The move must happen early, because the client's timeouts have run since the first handshake, while those
-            // of the replacement session start later.
+            // Allow a move only early in the session. The client's timeouts run from the first handshake, while those
+            // of the replacement session start only at the move.
             time_limit: settings.session.ping_timeout.min(settings.config.socketio.connect_timeout) / 2,
         })
     }

@@ -41,8 +41,8 @@ impl LingeringReport {
     }
 }
 
-/// The shared deadline of a group of workers that finish their clients after a reload or SIGTERM, and their remaining
-/// load.
+/// The period in which a group of workers keeps serving its remaining clients after a reload or SIGTERM: its deadline,
+/// and the clients that are left.
 pub(crate) struct Period {
     deadline: Mutex<Instant>,
     /// The remaining clients and routing keys of each worker, by worker id.
@@ -72,8 +72,8 @@ pub(crate) struct Lingering {
 }
 
 impl Lingering {
-    /// Starts a period of at most `limit` in which old workers finish their clients. It appears in reports until the
-    /// caller drops it.
+    /// Starts a period of at most `limit` in which old workers keep serving their remaining clients. It appears in
+    /// reports until the caller drops it.
     pub(crate) fn begin(&self, limit: Duration) -> Arc<Period> {
         let period = Arc::new(Period { deadline: Mutex::new(clock::now() + limit), loads: Mutex::default() });
         let mut all = self.periods.lock();
@@ -82,12 +82,13 @@ impl Lingering {
         period
     }
 
-    /// Shortens the deadline of every worker that is finishing its clients to at most `limit` from now.
+    /// Shortens the deadline of every old worker that still serves its remaining clients to at most `limit` from now.
     pub(crate) fn shorten(&self, limit: Duration) {
         self.periods().iter().for_each(|period| period.shorten(limit));
     }
 
-    /// The remaining load and time of each worker of this node that is finishing its clients, by worker id.
+    /// For each old worker of this node that still serves its remaining clients, by worker id: its load, and the time
+    /// until it is stopped.
     pub(crate) fn report(&self) -> BTreeMap<String, LingeringReport> {
         let mut workers = BTreeMap::new();
         for period in self.periods() {
@@ -98,8 +99,8 @@ impl Lingering {
         workers
     }
 
-    /// Cancelled when SIGTERM makes the whole instance finish its clients first. The node's shutdown begins only after
-    /// that period.
+    /// Cancelled when SIGTERM starts the `drain.linger` period, in which the whole instance keeps serving its clients.
+    /// The node's shutdown begins only after that period.
     pub(crate) fn before_stop(&self) -> &CancellationToken {
         &self.before_stop
     }

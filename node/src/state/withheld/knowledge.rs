@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 /// their data directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Knowledge {
-    /// The earliest first start of this node or of any node whose `Knowledge` it has merged, in Unix milliseconds. It
-    /// tells a member of the old cluster from a node with a new disk.
+    /// The earliest time at which this node, or any node whose `Knowledge` it has merged, first started, in Unix
+    /// milliseconds. A later value than a peer's identifies a node with a new disk.
     since_ms: u64,
     doubt: Option<Doubt>,
 }
@@ -26,17 +26,18 @@ struct Doubt {
     before_ms: u64,
     /// The nodes that may have kept running after this one stopped.
     awaited: BTreeSet<u16>,
-    /// The nodes that have returned with their disks.
+    /// The nodes that are known to have started again with their old disks.
     returned: BTreeSet<u16>,
 }
 
 impl Knowledge {
-    /// The knowledge of a node that starts for the first time.
+    /// The state of a node that starts for the first time, and so cannot have missed an erasure.
     pub(super) fn new(now_ms: u64) -> Knowledge {
         Knowledge { since_ms: now_ms, doubt: None }
     }
 
-    /// The knowledge of the node `me` after a restart, if the peers `running` were alive when its last process ended.
+    /// The state of node `me` after a restart. It may have missed erasures that the peers `running` accepted, because
+    /// those were alive when its last process ended.
     pub(super) fn after_restart(self, me: u16, running: &BTreeSet<u16>, now_ms: u64) -> Knowledge {
         let first = || Doubt { before_ms: now_ms, awaited: BTreeSet::new(), returned: BTreeSet::from([me]) };
         let mut doubt = self.doubt.unwrap_or_else(first);
@@ -50,8 +51,8 @@ impl Knowledge {
 
     /// Merges what a peer knows about missed erasures. Once the peer has merged this node's too, both are equal.
     pub(super) fn merge(&mut self, peer: Knowledge) {
-        // A node without a doubt ends the other's doubt, unless it first started later and so has a new disk. In that
-        // case only the events from before its start stay in doubt.
+        // If only one of the two nodes suspects a missed erasure (has a `Doubt`), the other clears that suspicion. But
+        // if the other first started later, it has a new disk, and the events from before that start stay suspect.
         let against = |doubt: Doubt, own_ms: u64, other_ms: u64| {
             (own_ms < other_ms).then(|| Doubt { before_ms: doubt.before_ms.min(other_ms), ..doubt })
         };
@@ -110,20 +111,20 @@ mod tests {
     }
 
     #[test]
-    fn the_last_node_to_run_ends_a_doubt_that_two_stale_ones_keep() {
+    fn two_stale_nodes_suspect_missed_erasures_until_the_last_node_to_run_returns() {
         let (mut a, mut b, mut last) = (restarted(1, &[2, 3], 50), restarted(2, &[1, 3], 60), restarted(3, &[], 70));
         assert_eq!(meet(&mut a, &mut b), Some(50));
         assert_eq!([meet(&mut a, &mut last), meet(&mut a, &mut b)], [None, None]);
     }
 
     #[test]
-    fn nodes_that_ended_together_have_no_doubt_once_all_are_back() {
+    fn nodes_that_stopped_together_suspect_no_missed_erasure_once_all_are_back() {
         let (mut a, mut b, mut c) = (restarted(1, &[2, 3], 50), restarted(2, &[1, 3], 50), restarted(3, &[1, 2], 50));
         assert_eq!([meet(&mut a, &mut b), meet(&mut b, &mut c)], [Some(50), None]);
     }
 
     #[test]
-    fn a_new_disk_adopts_the_doubt_even_under_the_awaited_number_and_keeps_its_own_events() {
+    fn a_node_with_a_new_disk_rules_out_only_erasures_of_later_events_even_under_an_awaited_ordinal() {
         let (mut stale, mut new) = (restarted(1, &[2], 50), Knowledge::new(30));
         assert_eq!(meet(&mut stale, &mut new), Some(30));
         let mut again = new.after_restart(2, &BTreeSet::new(), 90);
@@ -131,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn the_successor_of_a_node_that_kept_running_ends_the_doubt() {
+    fn the_successor_of_a_node_that_kept_running_rules_out_missed_erasures() {
         let mut successor = Knowledge::new(30);
         meet(&mut successor, &mut Knowledge::new(1));
         assert_eq!(meet(&mut restarted(1, &[2], 50), &mut successor), None);
     }
 
     #[test]
-    fn a_restart_keeps_the_doubt_and_extends_it_only_if_further_peers_kept_running() {
+    fn a_second_restart_extends_the_suspect_period_only_if_further_peers_kept_running() {
         let again = |running| restarted(1, &[2], 50).after_restart(1, &running, 90).doubts_before_ms();
         assert_eq!([again(BTreeSet::new()), again(BTreeSet::from([7]))], [Some(50), Some(90)]);
     }

@@ -2,8 +2,9 @@
 //!
 //! Invariants:
 //! - At most one ping is outstanding, and the next one is due a full interval after its pong.
-//! - A pong has as much time as on the reference server. There, an unsolicited pong restarts the interval, and the
-//!   first other packet after a ping restarts the timeout. The ping itself is never delayed.
+//! - The deadline for a pong is as late as on the reference Engine.IO server. There, an unsolicited pong restarts the
+//!   ping interval, and the first other packet after a ping restarts the ping timeout. Here both only extend the
+//!   deadline, and never delay the ping.
 //! - A long upload delays the pong queued after it, so the ping is repeated while the upload makes progress.
 
 use std::time::{Duration, Instant};
@@ -27,9 +28,10 @@ enum Stage {
 
 pub(super) struct Heartbeat {
     stage: Stage,
-    /// When the stage ends, without `slack_ms`.
+    /// When the next ping is due or the current wait times out. A pong gets `slack_ms` in addition.
     due: Instant,
-    /// How much later than usual the next pong may arrive. A `Duration` would enlarge every session.
+    /// Extra milliseconds for the next pong, granted because the client has sent other packets. This is not a
+    /// `Duration`, which would enlarge every session.
     slack_ms: u32,
 }
 
@@ -70,7 +72,7 @@ impl Heartbeat {
         }
     }
 
-    /// Gives the next pong as much time as if the stage ended at `end`.
+    /// Gives the next pong at least the time from `due` to `end` as extra time, without delaying the ping.
     fn postpone(&mut self, end: Instant) {
         let slack_ms = u32::try_from(end.saturating_duration_since(self.due).as_millis()).unwrap_or(u32::MAX);
         self.slack_ms = self.slack_ms.max(slack_ms);

@@ -40,7 +40,8 @@ use crate::sid::Sid;
 /// Maximum bytes buffered for a polling client, not counting the burst allowance and the message that crosses the
 /// limit. Beyond it the session is closed as a slow consumer.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
-/// How many POSTs of a tolerant session may overlap. A browser opens six connections to a host.
+/// How many POSTs may overlap after `tolerate_violations`. It is six because a browser opens that many connections to a
+/// host.
 const OVERLAPPING_POSTS_MAX: u8 = 6;
 
 // A node has thousands of sessions, so what an open WebSocket session does not need is boxed, here and in `Session`.

@@ -42,7 +42,7 @@ impl Candidate {
                 self.release_at.get_or_insert(now);
                 Step::Reply(Packet::Pong("probe".into()))
             }
-            // The PHP and .NET clients send no probe.
+            // Accept the upgrade packet without an earlier `2probe`, because the PHP and .NET clients send none.
             "5" => Step::Switch,
             _ => Step::Refuse,
         }

@@ -3,7 +3,8 @@
 //! In JSON a date is ISO 8601 text, as from `JSON.stringify`. A *marked* date has its final `Z` written as an escape, which
 //! no encoder does by itself. Readers of JSON get the same text, and the conversion to msgpack restores the date.
 
-/// The ends of the two kinds of marked date.
+/// The last characters of a JSON string that stands for a msgpack date: an escaped `Z` and the closing quote. The case
+/// of the hex digit records which msgpack extension the date came from.
 const NOTEPACK_END: &str = r#"\u005a""#;
 const TIMESTAMP_END: &str = r#"\u005A""#;
 const NANOS_PER_MILLI: u32 = 1_000_000;
@@ -13,7 +14,8 @@ const DAY: i64 = 86_400_000;
 /// The number of days in the 400-year cycle of the Gregorian calendar.
 const DAYS_400: i64 = 146_097;
 
-/// The form in which dates reach JSON.
+/// How a msgpack date is written in JSON: as plain ISO 8601 text, or `Marked` with an escaped final `Z` so that it can
+/// be converted back to a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::socketio) enum Dates {
     Text,
@@ -25,12 +27,13 @@ pub(in crate::socketio) enum Dates {
 pub(super) enum Date {
     /// Milliseconds since 1970, as notepack 2.2 writes them.
     Notepack(i64),
-    /// The timestamp of the specification.
+    /// The standard timestamp extension of the msgpack specification.
     Timestamp { seconds: i64, nanoseconds: u32 },
 }
 
 impl Date {
-    /// The JSON string, or `None` outside JavaScript's range. A marked date keeps its nanoseconds.
+    /// The date as a JSON string, or `None` outside JavaScript's range. `Dates::Marked` keeps the nanoseconds, and
+    /// `Dates::Text` only the milliseconds.
     pub(super) fn to_json(self, form: Dates) -> Option<String> {
         let (milliseconds, rest, end) = match self {
             Date::Notepack(milliseconds) => (milliseconds, 0, NOTEPACK_END),
@@ -47,7 +50,7 @@ impl Date {
         })
     }
 
-    /// Reads a JSON string, if it is a marked date.
+    /// Parses a JSON string that `to_json` has written with `Dates::Marked`. `None` for any other string.
     pub(super) fn from_json(json: &str) -> Option<Date> {
         let text = json.strip_suffix(NOTEPACK_END).or_else(|| json.strip_suffix(TIMESTAMP_END))?;
         let (day, time) = text.strip_prefix('"')?.split_once('T')?;
@@ -61,7 +64,7 @@ impl Date {
         } else {
             Date::Notepack(seconds.checked_mul(1_000)?.checked_add((nanoseconds / NANOS_PER_MILLI).into())?)
         };
-        // This refuses a field that is out of range, or has another number of digits.
+        // Format the date again and compare, to refuse a field that is out of range or has the wrong number of digits.
         (date.to_json(Dates::Marked)? == json).then_some(date)
     }
 }
@@ -95,7 +98,7 @@ fn civil(days: i64) -> (i64, i64, i64) {
     (cycle * 400 + year + next, month, day)
 }
 
-/// Reverses [`civil`].
+/// Converts year, month and day to days since 1970-01-01. It is the inverse of [`civil`].
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let (cycle, year) = (year.div_euclid(400), year.rem_euclid(400));

@@ -132,8 +132,8 @@ impl<'a> Reader<'a> {
         if values <= self.rest.len() as u64 { Ok(()) } else { Err(MsgPackError::Truncated) }
     }
 
-    /// Reads an extension. notepack writes `undefined` and dates in the formats of fixed size, and an `ArrayBuffer` in
-    /// the others.
+    /// Reads a msgpack extension value. The notepack encoder writes `undefined` and dates in the fixed-size extension
+    /// formats (`is_fixed`), and an `ArrayBuffer` in the variable-size ones.
     fn extension(&mut self, is_fixed: bool) -> Result<Token<'a>, MsgPackError> {
         let head = complete(decode::read_ext_meta(&mut self.rest))?;
         match (head.typeid.cast_unsigned(), self.take(head.size)?) {
@@ -152,7 +152,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A read of the type that the marker names can fail only at the end of the input.
+/// Maps any read error to `Truncated`. The caller has already checked the value's type byte, so the read can fail only
+/// at the end of the input.
 fn complete<T, E>(read: Result<T, E>) -> Result<T, MsgPackError> {
     read.map_err(|_| MsgPackError::Truncated)
 }

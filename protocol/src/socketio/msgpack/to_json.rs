@@ -1,8 +1,8 @@
 //! Converts a msgpack value to JSON arguments, extracting binary values as attachments.
 //!
 //! Invariants:
-//! - The text matches `JSON.stringify` of the same value, except that integers keep all their digits, and that
-//!   dates may be marked.
+//! - The text matches `JSON.stringify` of the same value, except that integers keep all their digits, and that the
+//!   final `Z` of a date may be escaped (see `date`).
 //! - If there are attachments, every placeholder was written by this module and not by the client.
 //! - The text and attachments stay within the limits, and the depth limit bounds the recursion.
 

@@ -30,7 +30,7 @@ pub(super) fn binary(out: &mut Vec<u8>, data: &[u8]) {
     let Ok(()) = encode::write_bin(out, data);
 }
 
-/// Appends a date in its extension.
+/// Appends a date in the msgpack extension that it came from: notepack's, or the standard timestamp.
 pub(super) fn date(out: &mut Vec<u8>, date: Date) {
     let mut extension = |kind: u8, data: &[u8]| {
         let Ok(_) = encode::write_ext_meta(out, u32::try_from(data.len()).unwrap_or_default(), kind.cast_signed());

@@ -19,8 +19,8 @@ use crate::{room::RoomKey, slot::log::Position};
 /// How long a publisher's `id` is remembered.
 pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
 const NUMBERED_PREFIX: char = '\u{1}';
-/// The estimated memory of an idempotency key that is stored as text: two strings, and their entries in a hash table
-/// and a queue.
+/// The estimated bytes of memory for one idempotency key that is stored as text. This covers its room and id strings,
+/// and its entries in a hash table and a queue.
 const KEY_BYTES: usize = 384;
 
 type Key = (RoomKey, ByteString);
@@ -116,7 +116,8 @@ fn parse(id: &str) -> Option<(&str, u64)> {
     Some((source, number.parse().ok().filter(|_| !number.starts_with(['0', '+']))?))
 }
 
-/// A hash of a room. A key with an empty namespace is a placeholder from [`Ids::recorded`], whose name is the hash.
+/// A 32-bit hash of a room, stored in place of the room's name to save memory. For a placeholder room from
+/// [`Ids::recorded`], which has an empty namespace and a hash as its name, it returns that hash.
 fn tag(room: &RoomKey) -> u32 {
     let carried = if room.namespace().is_empty() { room.room().parse().ok() } else { None };
     carried.unwrap_or_else(|| u32::try_from(xxhash_rust::xxh3::xxh3_64(room.as_bytes()) >> 32).unwrap_or(0))
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn two_minutes_of_3000_events_a_second_to_ever_new_rooms_take_less_than_8_mib() {
+    fn the_ids_of_two_minutes_at_3000_events_a_second_each_to_a_new_room_take_less_than_8_mib() {
         let (mut ids, now) = (Ids::default(), clock::now());
         // Record one slot's share of 3,000 events per second for 136 s: `ID_WINDOW`, plus the interval between two
         // sweeps.
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_move_to_another_node_even_if_their_room_has_no_record() {
+    fn ids_can_be_copied_to_another_node_even_if_their_room_was_evicted() {
         let (mut ids, now) = (Ids::default(), clock::now());
         let [listed, evicted] = ["listed", "evicted"].map(|name| RoomKey::new("/", name));
         let all = [(&listed, id(1), at(1)), (&evicted, id(2), at(2)), (&evicted, "k".into(), at(3))];

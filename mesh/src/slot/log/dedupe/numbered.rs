@@ -10,7 +10,7 @@ use std::{borrow::Borrow, time::Instant};
 use super::rows::Rows;
 use crate::slot::log::Position;
 
-/// The newest this many publishes of a slot are remembered until they expire. Older ones may be evicted early.
+/// How many of a slot's newest publishes are always remembered until they expire. Older ones may be evicted early.
 pub(super) const MAX: usize = 16_384;
 /// How far the number of remembered publishes may exceed `MAX`. An eviction visits every row, so it removes the excess
 /// in one batch.
@@ -23,7 +23,7 @@ const UNTIL: usize = 4;
 pub(super) struct Remembered {
     pub(super) number: u64,
     pub(super) position: Position,
-    /// Distinguishes publishes with the same source and number.
+    /// A hash of the room, or 0 if unused. It distinguishes publishes with the same sender and sequence number.
     pub(super) tag: u32,
 }
 

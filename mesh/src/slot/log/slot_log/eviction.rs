@@ -1,5 +1,7 @@
 //! Removes what has expired from a slot's log, on its owner and on the nodes that hold a copy.
 //!
+//! The *watermark* is an upper bound on the last offset of every room that is no longer in memory.
+//!
 //! Invariant: only the owner raises the watermark. A copy does not know which rooms have members, and after a takeover
 //! the members of a quiet room would take a higher watermark for a gap. So a copy keeps the last offsets of expired
 //! rooms until the owner sends it the watermark, together with the rooms that remain below it. The one exception is a
@@ -77,8 +79,8 @@ impl SlotLog {
         self.rooms.shrink_to(2 * self.rooms.len());
     }
 
-    /// On a copy of the slot: adopts the backfill source's watermark, which bounds the last offset of every room that
-    /// is not in memory. Uses a higher value if this node has itself evicted a room with a later offset.
+    /// Sets the watermark, an upper bound on the last offset of every room that is not in memory, to the value from the
+    /// node whose slot is being copied. It stays higher if this node has itself evicted a room with a later offset.
     pub(crate) fn import_watermark(&mut self, watermark: u64) {
         self.watermark = watermark.max(self.evicted_upto);
     }

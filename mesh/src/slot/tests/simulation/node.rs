@@ -304,8 +304,8 @@ impl Simulation {
         }
     }
 
-    /// Performs the node's pending outputs. Like the real driver, it reports full lanes only after all outputs were
-    /// polled.
+    /// Performs the node's pending outputs. Like the real driver, it reports the sends that failed on a full queue
+    /// (lane) only after all outputs were polled.
     pub(super) fn perform(&mut self, at: usize) {
         loop {
             let mut refused = Vec::new();

@@ -60,7 +60,7 @@ fn facts_of(row: &Row) -> Facts {
 }
 
 #[test]
-fn each_row_has_exactly_its_problems() {
+fn each_cluster_state_in_the_table_yields_exactly_its_expected_problems() {
     for row in table() {
         assert_eq!(list(&facts_of(&row)), row.problems, "{}", row.name);
     }

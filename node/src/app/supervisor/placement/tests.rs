@@ -54,7 +54,7 @@ fn outcome(words: &str, needs_worker: Option<&'static str>) -> &'static str {
 }
 
 #[test]
-fn each_server_of_the_table_has_its_outcomes() {
+fn each_server_in_the_table_gets_the_expected_placement() {
     let rows = include_str!("table.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut wrong = Vec::new();
     for row in rows {

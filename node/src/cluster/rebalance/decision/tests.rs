@@ -37,7 +37,7 @@ fn a_backlog_moves_two_thirds_of_the_clients_of_its_node_and_no_others() {
 }
 
 #[test]
-fn a_sustained_queueing_delay_moves_the_excess_or_else_a_third_once() {
+fn a_sustained_queueing_delay_moves_the_clients_above_the_mean_or_else_a_third_of_them_once() {
     let busy = overloaded(60, Motive::Wait);
     let nodes = [busy.clone(), busy.clone(), calm(60), calm(0), calm(0), calm(0)];
     assert_eq!(moved(decide(for_overload, &nodes)), (vec![40, 40, 0, 0, 0, 0], 0));
@@ -50,7 +50,7 @@ fn a_sustained_queueing_delay_moves_the_excess_or_else_a_third_once() {
 }
 
 #[test]
-fn without_the_flag_a_wait_counts_only_if_no_node_has_seen_a_cluster_of_this_size_shrink() {
+fn by_default_a_queueing_delay_moves_clients_only_if_all_nodes_confirm_that_the_cluster_has_grown() {
     let busy = LoadReport { evens: false, ..overloaded(60, Motive::Wait) };
     let nodes = |former_size| [busy.clone(), LoadReport { former_size, ..calm(30) }, calm(0)];
     assert_eq!(moved(decide(for_overload, &nodes(2))), (vec![40, 0, 0], 0));
@@ -58,7 +58,7 @@ fn without_the_flag_a_wait_counts_only_if_no_node_has_seen_a_cluster_of_this_siz
 }
 
 #[test]
-fn nothing_moves_without_a_calm_node_or_during_a_rollout() {
+fn nothing_moves_without_a_node_with_spare_capacity_or_during_a_rollout() {
     let others = [
         overloaded(40, Motive::Backlog),
         LoadReport { is_calm: false, ..calm(0) },
@@ -74,7 +74,7 @@ fn nothing_moves_without_a_calm_node_or_during_a_rollout() {
 }
 
 #[test]
-fn an_overload_that_follows_moved_clients_moves_only_an_excess() {
+fn an_overload_soon_after_a_rebalance_moves_only_the_clients_above_the_mean() {
     let relieved = |ago, connections| LoadReport { relieved_s: Some(ago), ..calm(connections) };
     let second = |connections| overloaded(connections, Motive::Backlog);
     assert_eq!(moved(decide(for_overload, &[relieved(40, 20), second(60)])), (vec![0, 26], 1));
@@ -95,7 +95,7 @@ fn new_nodes_get_their_share_unless_chance_explains_the_difference() {
 }
 
 #[test]
-fn uneven_nodes_wait_for_a_stable_minute_and_need_the_setting_everywhere() {
+fn evening_out_connections_needs_a_stable_minute_and_the_setting_on_every_node() {
     let with = |other| decide(for_new_nodes, &[calm(100), other]);
     assert_eq!(with(LoadReport { ready_s: STABLE_S - 1, ..calm(0) }), Decision::Later);
     assert_eq!(with(LoadReport { behind_s: 1, ..calm(0) }), Decision::Later);
@@ -103,7 +103,7 @@ fn uneven_nodes_wait_for_a_stable_minute_and_need_the_setting_everywhere() {
 }
 
 #[test]
-fn a_node_that_a_move_has_overloaded_passes_on_its_new_clients() {
+fn a_node_that_a_rebalance_has_overloaded_disconnects_the_clients_that_it_gained() {
     let relieved = |ago| LoadReport { relieved_s: Some(ago), is_calm: false, behind_s: 90, ..calm(10) };
     let full = LoadReport { is_calm: false, is_rising: true, gained: 40, ..calm(40) };
     let with = |ago, full| decide(for_overload, &[calm(10), relieved(ago), full]);

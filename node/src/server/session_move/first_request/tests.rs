@@ -43,7 +43,7 @@ fn a_handshake_has_a_stable_encoding_and_arrives_unchanged() {
 }
 
 #[test]
-fn a_possible_ticket_matters_only_if_a_guard_sees_it() {
+fn a_possible_one_time_credential_prevents_a_move_only_if_the_application_checks_the_handshake() {
     for (query, headers, has_ticket) in [
         ("&b64=1&", &[("cookie", "a=1"), ("x-request-id", "7"), ("sec-ch-ua", "x")][..], false),
         ("&room=1", &[], true),
