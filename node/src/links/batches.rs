@@ -14,10 +14,8 @@ use crate::{
     runtime::clock,
     shard::{context::Context, message::Message},
     worker::{
-        ConnId,
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
-        causes::{ChangedRooms, Sender},
-        command::{Action, Bulk, BulkAction, Change},
+        causes::Sender,
         link::Link,
         progress::Routed,
         room_index::{ANY_ROOM, RoomIndex, ShardSet, Wildcard, bucket},
@@ -107,44 +105,6 @@ impl<'a> Batches<'a> {
         if position > 0 && self.context.mesh.is_some() {
             self.sender.note_removal(bulk);
             self.removal = Some(position);
-        }
-    }
-
-    /// Adds a bulk operation. If it changes a room that a timed-out bulk operation of another worker or emitter names,
-    /// also closes the sockets that the timed-out one would now affect.
-    pub(super) async fn push_bulk(&mut self, bulk: Arc<Bulk>) {
-        // Keep `bulk` alive until this function returns, because other links count it as applied once its last
-        // reference is dropped.
-        self.push_shared(&Shared::Bulk(bulk.clone()));
-        self.close_overtaken(ChangedRooms::from(&*bulk), |_| true).await;
-    }
-
-    /// Adds a worker's command for one of its connections. A leave may have overtaken another worker's timed-out bulk
-    /// join of the same room, which would undo it. The sockets that such a join would now affect are therefore closed.
-    pub(super) async fn push_action(&mut self, conn: ConnId, action: Action, share: Option<Share>) {
-        let left = if let Action::Membership { namespace, change: Change::Leave(rooms) } = &action
-            && self.context.mesh.is_some()
-        {
-            Some((namespace.clone(), rooms.clone()))
-        } else {
-            None
-        };
-        self.push(conn.shard(), Input::Connection(conn, action, share));
-        let Some((namespace, rooms)) = &left else { return };
-        let would_undo = |bulk: &Bulk| {
-            matches!(bulk.action, BulkAction::Membership(Change::Join(_)))
-                && bulk.changed_rooms().iter().any(|room| rooms.contains(room))
-        };
-        self.close_overtaken(ChangedRooms { namespace, rooms }, would_undo).await;
-    }
-
-    async fn close_overtaken(&mut self, changed: ChangedRooms<'_>, matters: impl Fn(&Bulk) -> bool) {
-        for (source, mut overtaken) in self.context.workers.causes().affected_by(self.link.hello().source(), changed) {
-            overtaken.retain(|bulk| matters(bulk));
-            if !overtaken.is_empty() {
-                self.flush().await;
-                removals::close_concerned(self.context, source, Some(&overtaken.into()));
-            }
         }
     }
 

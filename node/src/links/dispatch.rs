@@ -276,14 +276,14 @@ impl<'a> Dispatcher<'a> {
             Command::Connection(conn, action) => {
                 let reads_history = matches!(action, Action::JoinHistory { .. });
                 let share = if reads_history { Some(batches.take_share(&self.joins, 1).await) } else { None };
-                batches.push_action(conn, action, share).await;
+                batches.push(conn.shard(), Input::Connection(conn, action, share));
             }
             Command::Broadcast(broadcast) => batches.push_shared(&Shared::Broadcast(Arc::new(broadcast))),
             Command::BroadcastAck { request, timeout, broadcast } => {
                 let reply = JointReply::counting(link.clone(), request);
                 batches.push_shared(&Shared::BroadcastAck { broadcast: Arc::new(broadcast), timeout, reply });
             }
-            Command::Bulk(bulk) => batches.push_bulk(Arc::new(bulk)).await,
+            Command::Bulk(bulk) => batches.push_shared(&Shared::Bulk(Arc::new(bulk))),
             Command::Publish(publish) => self.publish(Arc::new(publish), bytes).await,
             Command::StoreValue(broadcast) => self.retain(&broadcast, true).await,
             Command::RemoveValue(broadcast) => self.retain(&broadcast, false).await,

@@ -153,16 +153,11 @@ async fn settle(context: &Context, (source, position): Cause) {
             "an instance's changes of rooms are late; closing the connections that they concern"
         );
         outstanding.iter().flat_map(|bulks| bulks.iter()).for_each(|bulk| prevent_recovery(context, bulk));
-        close_concerned(context, source, outstanding.filter(|bulks| causes.overtake(source, bulks)).as_ref());
+        // If the operations are unknown or too many to record, the shards close all sockets.
+        let recorded = outstanding.filter(|bulks| causes.overtake(source, bulks));
+        context.send_to_shards(|| WorkerMessage::Overdue(source, recorded.clone()));
     }
     causes.settle((source, upto));
-}
-
-/// Makes the shards close the sockets that these bulk operations of `source` would change now. With `None`, for
-/// operations that are unknown or too many, all sockets are closed.
-pub(super) fn close_concerned(context: &Context, source: u64, bulks: Option<&Arc<[Arc<Bulk>]>>) {
-    let link = context.workers.links().iter().find(|link| link.hello().source() == source).map(|link| link.id());
-    context.send_to_shards(|| WorkerMessage::Overdue(link, bulks.cloned()));
 }
 
 /// Requests a worker's or emitter's bulk operations after the position `after` from the peers, retrying until a reply

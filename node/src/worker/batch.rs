@@ -68,10 +68,10 @@ pub(crate) enum WorkerMessage {
     /// Requests a check that a room's latest event (`replay.retain`) has been stored, because its write may have been
     /// lost. The key is that of the hidden room which stores the event.
     CheckValue(RoomKey),
-    /// Bulk joins, leaves or disconnects have not been applied in time, so the shard must close the connections that
-    /// they would change. Holds the link of the worker or emitter that issued them, and the operations. If those are
-    /// unknown or too many, the list is `None` and the shard closes all connections.
-    Overdue(Option<LinkId>, Option<Arc<[Arc<Bulk>]>>),
+    /// These bulk joins, leaves and disconnects have timed out, so the shard must close the sockets that they would
+    /// change. The number is the id of the worker or emitter that issued them. If the list is `None`, they are unknown
+    /// or too many, and the shard closes all connections.
+    Overdue(u64, Option<Arc<[Arc<Bulk>]>>),
 }
 
 /// The commands of one read from a link that concern one shard, in the worker's order.

@@ -156,6 +156,11 @@ impl Causes {
         self.0.lock().overtake(source, bulks)
     }
 
+    /// Whether this bulk operation has timed out, so that later operations may have been applied before it.
+    pub(crate) fn is_overtaken(&self, bulk: Cause) -> bool {
+        self.0.lock().is_overtaken(bulk)
+    }
+
     /// The timed-out bulk operations that name a room whose members `later` changes, so that they may now affect other
     /// sockets. They are grouped by the worker or emitter feed that issued them, omitting `own`.
     pub(crate) fn affected_by(&self, own: u64, later: ChangedRooms<'_>) -> Vec<(u64, Vec<Arc<Bulk>>)> {

@@ -413,7 +413,7 @@ pub(crate) struct Broadcast {
 }
 
 /// An operation on many sockets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Bulk {
     pub(crate) target: Target,
     pub(crate) action: BulkAction,

@@ -183,6 +183,18 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await comparison.compareDuring(Array(6).fill(program), { kind: "split", instance: 1, ms: 3000 }), []);
     });
 
+    test("a late leave does not undo a join by the user's own process", async () => {
+      const join = language === "node" ? own(1, "join", "a") : turn(1, 2, change("join", 1, "a"));
+      const program = { users: [at(1), at(0), at(2)], steps: [turn(0, 1, closeRoom("a")), join, turn(2, 2, emit("a"))] };
+      assert.deepEqual(await comparison.compareDuring(Array(6).fill(program), { kind: "split", instance: 1, ms: 3000 }), []);
+    });
+
+    test("a late removal also covers a user whose bulk join waits behind a stored event", async () => {
+      const join = language === "node" ? bulk("socketsJoin", id(0), "b") : { op: "enter_room", sid: id(0), room: "b" };
+      const program = { users: [at(2, STORED)], steps: [turn(0, 2, emit(STORED)), turn(1, 2, join), turn(2, 1, closeRoom("b")), turn(3, 2, emit("b"))] };
+      assert.deepEqual(await comparison.compareDuring(Array(12).fill(program), { kind: "split", instance: 2, ms: 3000 }), []);
+    });
+
     test("a stored event does not overtake a removal that no peer can list", async () => {
       const program = { users: [at(0, STORED)], steps: [turn(0, 1, closeRoom(STORED)), turn(1, 1, emit(STORED))] };
       assert.deepEqual(await comparison.compareDuring(Array(10).fill(program), { kind: "split", instance: 0, cutAfterMs: 600, ms: 8000 }), []);

@@ -67,8 +67,8 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
             WorkerMessage::Checked => self.gateway.workers_mut().order.handle_tick(self.now),
             WorkerMessage::CheckValue(log) => value_writer::check(self.gateway, log),
-            WorkerMessage::Overdue(link, bulks) => {
-                late_removals::handle_overdue(self.gateway, link, bulks.as_deref(), self.now);
+            WorkerMessage::Overdue(source, bulks) => {
+                late_removals::handle_overdue(self.gateway, source, bulks.as_deref(), self.now);
             }
             WorkerMessage::Batch(Batch { link, inputs, turn, lease, .. }) => {
                 self.gateway.workers_mut().order.hold_for_turn(turn);

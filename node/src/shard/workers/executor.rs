@@ -45,7 +45,8 @@ use crate::{
     trace::Actor,
     worker::{
         batch::{JointReply, Share, Shared},
-        command::{Action, Broadcast, Bulk, BulkAction, Publish},
+        causes::ChangedRooms,
+        command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
         link::Link,
         packet::{Kind, Packet},
         publish_id,
@@ -131,6 +132,10 @@ impl<G: Host> Executor<'_, G> {
                 if let Some(socket) = socket_in(&namespace) {
                     Changes::new(self.gateway, &socket, self.now).apply(&change);
                     Tracker::new(self.gateway, self.now).count_change(&socket);
+                }
+                if let Change::Leave(rooms) = &change {
+                    let left = ChangedRooms { namespace: &namespace, rooms };
+                    late_removals::close_after_leave(self.gateway, self.link, left, self.now);
                 }
             }
             Action::JoinHistory { request, namespace, room, range } => match socket_in(&namespace) {
@@ -291,6 +296,7 @@ impl<G: Host> Executor<'_, G> {
 
     fn bulk(&mut self, bulk: &Bulk) {
         let Bulk { target, action, .. } = bulk;
+        late_removals::close_before_late_leave(self.gateway, self.link, bulk, self.now);
         let Selection { selected, crossed } = changes::select(self.gateway, bulk, self.link);
         late_removals::close_joining(self.gateway, self.link.id(), bulk, &selected, self.now);
         let crossed = crossed.into_iter().map(|key| (key, true));
@@ -314,6 +320,7 @@ impl<G: Host> Executor<'_, G> {
                 }
             }
         }
+        late_removals::close_after_bulk(self.gateway, self.link, bulk, self.now);
     }
 
     /// Disconnects another worker's socket.

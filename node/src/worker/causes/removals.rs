@@ -94,27 +94,45 @@ pub(super) struct BulkProgress {
     /// The bulk operations that some shard may not have applied yet, with their positions, oldest first. The link's
     /// budgets bound their number.
     unapplied: VecDeque<(u64, Weak<Bulk>)>,
-    /// The bulk operations that have timed out and have still not arrived on their own link.
-    overtaken: Vec<Arc<Bulk>>,
+    /// The bulk operations that have timed out and that some shard has still not applied, oldest first.
+    overtaken: Vec<Overtaken>,
+}
+
+/// A bulk join, leave or disconnect that has timed out, so that later operations no longer wait for it.
+#[derive(Debug)]
+struct Overtaken {
+    copy: Arc<Bulk>,
+    /// The operation as its own link has brought it. The shards keep it alive until all of them have applied it.
+    arrived: Weak<Bulk>,
 }
 
 impl BulkProgress {
     pub(super) fn push(&mut self, bulk: &Arc<Bulk>) {
         self.forget_applied();
         self.unapplied.push_back((bulk.position, Arc::downgrade(bulk)));
+        if let Some(index) = self.find_overtaken(bulk.position) {
+            self.overtaken[index].arrived = Arc::downgrade(bulk);
+        }
+    }
+
+    pub(super) fn find_overtaken(&self, position: u64) -> Option<usize> {
+        self.overtaken.binary_search_by_key(&position, |it| it.copy.position).ok()
     }
 
     pub(super) fn settle(&mut self, position: u64) {
         self.settled = self.settled.max(position);
     }
 
-    /// Remembers the timed-out `bulks` that follow `passed`, the last position sent to the shards. If the list then
-    /// exceeds `OVERTAKEN_BYTES_MAX`, clears it and returns false.
+    /// Remembers the timed-out `bulks`. `passed` is the last position sent to the shards. If the list then exceeds
+    /// `OVERTAKEN_BYTES_MAX`, clears it and returns false.
     pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>], passed: u64) -> bool {
-        let known = self.overtaken.last().map_or(0, |bulk| bulk.position);
-        self.overtaken.extend(bulks.iter().filter(|bulk| bulk.position > known && !bulk.is_notice()).cloned());
-        self.overtaken.retain(|bulk| bulk.position > passed);
-        let names = self.overtaken.iter().flat_map(|bulk| named_rooms(bulk).chain([&bulk.target.namespace]));
+        self.forget_overtaken(passed);
+        for bulk in bulks.iter().filter(|bulk| !bulk.is_notice()) {
+            if self.overtaken.last().is_none_or(|last| last.copy.position < bulk.position) {
+                self.overtaken.push(Overtaken { copy: Arc::new(Bulk::clone(bulk)), arrived: Arc::downgrade(bulk) });
+            }
+        }
+        let names = self.overtaken.iter().flat_map(|it| named_rooms(&it.copy).chain([&it.copy.target.namespace]));
         let fits = names.map(|name| size_of::<Bulk>() + name.len()).sum::<usize>() <= OVERTAKEN_BYTES_MAX;
         if !fits {
             self.overtaken = Vec::new();
@@ -122,14 +140,18 @@ impl BulkProgress {
         fits
     }
 
-    /// The timed-out bulk operations that name a room whose members a later one has changed. First forgets those up to the
-    /// position `passed`, because they have arrived.
+    /// The timed-out bulk operations that name a room whose members a later one has changed. `passed` is the last
+    /// position sent to the shards.
     pub(super) fn affected_by(&mut self, later: ChangedRooms<'_>, passed: u64) -> Vec<Arc<Bulk>> {
-        self.overtaken.retain(|bulk| bulk.position > passed);
+        self.forget_overtaken(passed);
         let depends = |bulk: &&Arc<Bulk>| {
             *bulk.target.namespace == *later.namespace && named_rooms(bulk).any(|room| later.rooms.contains(room))
         };
-        self.overtaken.iter().filter(depends).cloned().collect()
+        self.overtaken.iter().map(|it| &it.copy).filter(depends).cloned().collect()
+    }
+
+    fn forget_overtaken(&mut self, passed: u64) {
+        self.overtaken.retain(|it| it.copy.position > passed || it.arrived.strong_count() > 0);
     }
 
     /// The position up to which every bulk operation has been applied or has timed out. `passed` is the position of the

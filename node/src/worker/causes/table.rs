@@ -158,6 +158,10 @@ impl Table {
         self.senders.get_mut(&source).is_none_or(|sender| sender.removals.overtake(bulks, sender.passed))
     }
 
+    pub(super) fn is_overtaken(&self, (source, position): Cause) -> bool {
+        self.senders.get(&source).is_some_and(|sender| sender.removals.find_overtaken(position).is_some())
+    }
+
     pub(super) fn affected_by(&mut self, own: u64, later: ChangedRooms<'_>) -> Vec<(u64, Vec<Arc<Bulk>>)> {
         let others = self.senders.iter_mut().filter(|(source, _)| **source != own);
         let affected = others.map(|(source, sender)| (*source, sender.removals.affected_by(later, sender.passed)));

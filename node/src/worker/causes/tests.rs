@@ -158,7 +158,7 @@ fn a_worker_yields_to_the_backlog_of_a_stall_but_not_to_steady_traffic() {
 }
 
 #[test]
-fn overtaken_removals_are_kept_up_to_a_bound_and_until_they_arrive() {
+fn overtaken_removals_are_kept_up_to_a_bound_and_until_they_are_applied() {
     let (scene, room) = (Scene::new(), ByteString::from("r".repeat(300 << 10)));
     let leave = |position| {
         let action = BulkAction::Membership(Change::Leave(vec![room.clone()]));
@@ -166,8 +166,13 @@ fn overtaken_removals_are_kept_up_to_a_bound_and_until_they_arrive() {
     };
     let mut cause = scene.link(CAUSE, 2);
     assert!(scene.causes.overtake(CAUSE, &[1, 2, 3].map(leave)));
+    let arrived = leave(1);
+    cause.note_removal(&arrived);
     cause.collect(1);
     cause.end_flush();
+    assert_eq!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9)))[0].1.len(), 3);
+    assert_eq!([1, 4].map(|position| scene.causes.is_overtaken((CAUSE, position))), [true, false]);
+    drop(arrived);
     assert!(scene.causes.overtake(CAUSE, &[leave(4)]));
     assert_eq!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9)))[0].1.len(), 3);
     assert!(!scene.causes.overtake(CAUSE, &[leave(5)]));

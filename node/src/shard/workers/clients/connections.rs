@@ -99,8 +99,9 @@ impl Connections {
         route: Option<RouteKey>,
     ) {
         self.keys.insert(id, key);
-        let (reserved, outside_own_room, claimed, ending, returns) = Default::default();
-        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, saved, route, claimed, ending, returns });
+        let (reserved, outside_own_room, claimed, ending, reconnects) = Default::default();
+        self.owned
+            .insert(key, Owned { id, link, reserved, outside_own_room, saved, route, claimed, ending, reconnects });
     }
 
     /// Whether no connection waits for a worker.

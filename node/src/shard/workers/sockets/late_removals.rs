@@ -19,9 +19,9 @@ use crate::{
         },
     },
     worker::{
-        causes::Outcome,
+        causes::{ChangedRooms, Outcome},
         command::{Bulk, BulkAction, Change},
-        link::LinkId,
+        link::{Link, LinkId},
         room_types::Part,
     },
 };
@@ -45,17 +45,14 @@ pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instan
     false
 }
 
-/// Closes the connections that the overdue bulk joins, leaves and disconnects of a worker or emitter would change. If
-/// `removals` is `None`, those operations are unknown, and all of the workers' connections on this shard are closed.
+/// Closes the connections that the overdue bulk joins, leaves and disconnects of the worker or emitter feed `source`
+/// would change. If `removals` is `None`, those are unknown, and all of the workers' connections here are closed.
 ///
 /// Testing each operation against the sockets' present rooms is enough, because the first one that changes a socket
 /// would see exactly those rooms.
-pub(crate) fn handle_overdue(
-    gateway: &mut impl Host,
-    sender: Option<LinkId>,
-    removals: Option<&[Arc<Bulk>]>,
-    now: Instant,
-) {
+pub(crate) fn handle_overdue(gateway: &mut impl Host, source: u64, removals: Option<&[Arc<Bulk>]>, now: Instant) {
+    let links = gateway.env().context.workers.links();
+    let sender = links.iter().find(|link| link.hello().source() == source).map(|link| link.id());
     let concerned = match removals {
         Some(removals) => {
             let changed = removals.iter().flat_map(|bulk| changed_by(gateway, sender, bulk));
@@ -64,6 +61,46 @@ pub(crate) fn handle_overdue(
         None => gateway.workers().connections.keys().collect(),
     };
     close(gateway, concerned, now);
+}
+
+/// Call it after a bulk operation of `sender`. If that has changed a room which an overdue bulk operation of another
+/// worker or emitter names, this closes the connections that the overdue one would now change.
+pub(crate) fn close_after_bulk(gateway: &mut impl Host, sender: &Link, bulk: &Bulk, now: Instant) {
+    close_overtaken(gateway, sender, ChangedRooms::from(bulk), |_| true, now);
+}
+
+/// Call it after a worker's own socket has left rooms. If another worker's bulk join of such a room is overdue, this
+/// closes the connections that it would now add, because it would undo the leave.
+pub(crate) fn close_after_leave(gateway: &mut impl Host, sender: &Link, left: ChangedRooms<'_>, now: Instant) {
+    let would_undo = |bulk: &Bulk| matches!(&bulk.action, BulkAction::Membership(Change::Join(rooms)) if rooms.iter().any(|it| left.rooms.contains(it)));
+    close_overtaken(gateway, sender, left, would_undo, now);
+}
+
+fn close_overtaken(
+    gateway: &mut impl Host,
+    sender: &Link,
+    changed: ChangedRooms<'_>,
+    matters: impl Fn(&Bulk) -> bool,
+    now: Instant,
+) {
+    let context = &gateway.env().context;
+    if context.mesh.is_none() {
+        return;
+    }
+    for (source, mut overtaken) in context.workers.causes().affected_by(sender.hello().source(), changed) {
+        overtaken.retain(|bulk| matters(bulk));
+        handle_overdue(gateway, source, Some(&overtaken), now);
+    }
+}
+
+/// Call it before a bulk operation of `sender`. If that is a leave which arrives after its timeout, this closes the
+/// connections that it would change. They have joined since the timeout, and the leave would undo that unnoticed.
+pub(crate) fn close_before_late_leave(gateway: &mut impl Host, sender: &Link, bulk: &Bulk, now: Instant) {
+    let (context, is_leave) = (&gateway.env().context, matches!(bulk.action, BulkAction::Membership(Change::Leave(_))));
+    if is_leave && context.workers.causes().is_overtaken((sender.hello().source(), bulk.position)) {
+        let rejoined = changed_by(gateway, Some(sender.id()), bulk);
+        close(gateway, rejoined, now);
+    }
 }
 
 /// Closes the connections whose join is still queued on another worker's link, if this bulk leave or disconnect would
