@@ -2,9 +2,9 @@
 //!
 //! Tests may shorten the default durations. All nodes of a cluster must use the same `probe_period` and `probe_rtt`.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use crate::{ClusterKeys, NodeId};
+use crate::{ClusterKeys, NodeId, Timers};
 
 /// The maximum length of a node name in bytes; longer names are truncated. Every gossip packet carries a name.
 pub(crate) const MAX_NAME: usize = 63;
@@ -41,6 +41,8 @@ pub struct Config {
     pub refuses_other_services: bool,
     /// Timer settings.
     pub timings: Timings,
+    /// The source of timers. `None` selects those of the Tokio runtime that runs the mesh.
+    pub timers: Option<Arc<dyn Timers>>,
 }
 
 impl Config {
@@ -64,6 +66,7 @@ impl Config {
             forgets_unlisted: false,
             refuses_other_services: false,
             timings: Timings::default(),
+            timers: None,
         }
     }
 }

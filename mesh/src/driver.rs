@@ -38,6 +38,7 @@ use crate::{
     rng::{SplitMix, random_seed},
     service::Service,
     shared::Shared,
+    timers::{Timers, sleep_until},
 };
 
 /// The capacity of the input queue. When it is full, tasks wait and gossip is dropped.
@@ -119,7 +120,7 @@ impl Driver {
         let endpoint = bound.transport.endpoint().clone();
         tracker.spawn(acceptor::run(context.clone(), endpoint.clone(), config.timings.dial_timeout));
         let mut state = State::new(config, bound.transport, context, membership, rng);
-        let result = event_loop(&mut state, &mut inputs, &stop).await;
+        let result = event_loop(&mut state, &mut inputs, &*bound.timers, &stop).await;
         state.stop("stopping");
         handler.flush();
         drop((inputs, flushing));
@@ -139,8 +140,10 @@ impl Driver {
 async fn event_loop<H: Handler>(
     state: &mut State<H>,
     inputs: &mut mpsc::Receiver<Input>,
+    timers: &dyn Timers,
     stop: &CancellationToken,
 ) -> Result<(), RunError> {
+    let mut timer = timers.new_timer(clock::now());
     loop {
         let due = state.perform(clock::now())?;
         tokio::select! {
@@ -149,7 +152,7 @@ async fn event_loop<H: Handler>(
                 Some(input) => state.handle_input(input, clock::now())?,
                 None => return Ok(()),
             },
-            () = tokio::time::sleep_until(due.into()) => state.handle_timeout(clock::now()),
+            () = sleep_until(&mut timer, due) => state.handle_timeout(clock::now()),
         }
     }
 }

@@ -20,6 +20,7 @@ use crate::{
     inline::InlineRuntime,
     reception::Reception,
     stream_limit,
+    timers::Timers,
     tls::{self, Crypto, Trust},
     udp,
     windows::{CONNECTION_WINDOW, SEND_WINDOW, STREAM_WINDOW},
@@ -52,6 +53,7 @@ pub(crate) struct Transport {
 pub(crate) struct Bound {
     pub(crate) transport: Transport,
     pub(crate) reception: Arc<Reception>,
+    pub(crate) timers: Arc<dyn Timers>,
     pub(crate) address: SocketAddr,
     pub(crate) receive_buffer: usize,
     pub(crate) send_buffer: usize,
@@ -66,14 +68,15 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let send_buffer = socket.send_buffer_size().map_err(failed)?;
     let Crypto { server, client, trust } =
         tls::crypto(&config.keys, config.node).map_err(|error| BindError::Certificate(error.to_string()))?;
-    let socket = Arc::new(udp::Socket::new(socket.into(), &runtime).map_err(failed)?);
-    let (reception, inline) = (socket.reception(), Arc::new(InlineRuntime(runtime)));
+    let timers = config.timers.clone().unwrap_or_else(|| Arc::new(runtime.clone()));
+    let socket = Arc::new(udp::Socket::new(socket.into(), &runtime, &*timers).map_err(failed)?);
+    let (reception, inline) = (socket.reception(), Arc::new(InlineRuntime::new(runtime, timers.clone())));
     let endpoint =
         Endpoint::new_with_abstract_socket(EndpointConfig::default(), None, socket, inline).map_err(failed)?;
     let address = endpoint.local_addr().map_err(failed)?;
     let mut transport = Transport { endpoint, trust, node: config.node, timings: config.timings.clone() };
     transport.configure(server, client);
-    Ok(Bound { transport, reception, address, receive_buffer, send_buffer })
+    Ok(Bound { transport, reception, timers, address, receive_buffer, send_buffer })
 }
 
 impl Transport {

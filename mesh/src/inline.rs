@@ -27,6 +27,8 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 
+use crate::Timers;
+
 /// The most polls of one [`run_woken`], in all and per task.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
@@ -164,20 +166,28 @@ impl Wake for Shared {
 
 /// The runtime for quinn. Its tasks are inline tasks, and its timers belong to the mesh thread wherever they are made.
 #[derive(Debug)]
-pub(crate) struct InlineRuntime(pub(crate) Handle);
+pub(crate) struct InlineRuntime {
+    mesh_thread: Handle,
+    timers: Arc<dyn Timers>,
+}
+
+impl InlineRuntime {
+    pub(crate) fn new(mesh_thread: Handle, timers: Arc<dyn Timers>) -> InlineRuntime {
+        InlineRuntime { mesh_thread, timers }
+    }
+}
 
 impl Runtime for InlineRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        let _entered = self.0.enter();
-        TokioRuntime.new_timer(at)
+        self.timers.new_timer(at)
     }
 
     fn spawn(&self, future: Boxed) {
-        self.0.spawn(InlineTask::new(future));
+        self.mesh_thread.spawn(InlineTask::new(future));
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let _entered = self.0.enter();
+        let _entered = self.mesh_thread.enter();
         TokioRuntime.wrap_udp_socket(socket)
     }
 

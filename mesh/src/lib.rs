@@ -51,6 +51,7 @@ mod shared;
 mod stats;
 mod stream;
 mod stream_limit;
+mod timers;
 mod tls;
 mod udp;
 pub mod verifier;
@@ -72,6 +73,7 @@ pub use ring::Table;
 pub use seeds::SeedStatus;
 pub use stats::Stats;
 pub use stream::Stream;
+pub use timers::{AsyncTimer, Timers};
 pub use view::{Member, MemberState, View};
 
 /// The number of slots in a cluster. A slot is the unit of ownership. The number never changes and is checked in every

@@ -13,6 +13,7 @@ use std::{
     future::poll_fn,
     io,
     net::UdpSocket,
+    pin::Pin,
     sync::{
         Arc, Weak,
         atomic::{
@@ -25,13 +26,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::{
-    io::{Interest, unix::AsyncFd},
-    time::sleep,
-};
+use tokio::io::{Interest, unix::AsyncFd};
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, inline};
+use crate::{AsyncTimer, clock, inline, timers::sleep_until};
 
 /// How often the mesh thread checks a socket that it has lent.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -106,8 +104,8 @@ impl Reception {
     }
 
     /// The mesh thread's part, until [`Reception::close`].
-    pub(crate) async fn run(self: Arc<Self>) {
-        self.closed.run_until_cancelled(self.receive_or_lend()).await;
+    pub(crate) async fn run(self: Arc<Self>, timer: Pin<Box<dyn AsyncTimer>>) {
+        self.closed.run_until_cancelled(self.receive_or_lend(timer)).await;
     }
 
     /// Releases the socket for good.
@@ -116,14 +114,14 @@ impl Reception {
         self.registration.lock().take();
     }
 
-    async fn receive_or_lend(&self) {
+    async fn receive_or_lend(&self, mut timer: Pin<Box<dyn AsyncTimer>>) {
         loop {
             self.hold(MESH_THREAD);
             self.listen_until_busy().await;
             self.is_lent.store(true, Relaxed);
             loop {
                 tokio::select! {
-                    () = sleep(PERIOD) => {}
+                    () = sleep_until(&mut timer, clock::now() + PERIOD) => {}
                     () = self.listen() => {}
                 }
                 if self.reads.swap(0, Relaxed) == 0 {

@@ -23,7 +23,7 @@ use quinn::{
 };
 use tokio::runtime::Handle;
 
-use crate::reception::Reception;
+use crate::{Timers, clock, reception::Reception};
 
 /// How long a sender waits at a full socket if it has no file descriptor for listening.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
@@ -41,10 +41,10 @@ pub(crate) struct Socket {
 
 impl Socket {
     /// Wraps `socket`, and starts its [`Reception`] on `runtime`.
-    pub(crate) fn new(socket: UdpSocket, runtime: &Handle) -> io::Result<Socket> {
+    pub(crate) fn new(socket: UdpSocket, runtime: &Handle, timers: &dyn Timers) -> io::Result<Socket> {
         let (state, io) = (UdpSocketState::new((&socket).into())?, Arc::new(socket));
         let reception = Arc::new(Reception::new(&io));
-        runtime.spawn(reception.clone().run());
+        runtime.spawn(reception.clone().run(timers.new_timer(clock::now())));
         Ok(Socket { io, reception, state, is_full: AtomicBool::new(false), runtime: runtime.clone() })
     }
 
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     fn bound() -> Arc<Socket> {
-        Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), &Handle::current()).unwrap())
+        Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), &Handle::current(), &Handle::current()).unwrap())
     }
 
     fn send(from: &Socket, to: &Socket, contents: &[u8]) {

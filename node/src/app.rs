@@ -61,7 +61,7 @@ use crate::{
         redis,
     },
     links,
-    runtime::{self, clock, echo::Echo, time::next_tick},
+    runtime::{self, clock, echo::Echo, time::next_tick, timers::Timers},
     server::tls,
     shard::{
         context::Context,
@@ -130,6 +130,7 @@ struct NumberTaken;
 
 /// Runs the node until it has shut down. Its generation (process run number) is chosen to be above `earlier`.
 async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilter, earlier: u64) -> anyhow::Result<()> {
+    Timers::start()?;
     // Handle SIGXFSZ, so that exceeding the file size limit gives the store an error instead of killing the process.
     let _file_size_signal = signal(SignalKind::from_raw(start::SIGXFSZ))?;
     let terminate = signal(SignalKind::terminate())?;

@@ -1,6 +1,6 @@
 //! What every thread runs on. Each has its own Tokio runtime, so tasks never move between threads.
 //!
-//! - Time and pacing: `clock`, `time`, `rate`, `pace`, `echo`.
+//! - Time and pacing: `clock`, `time`, `timers`, `rate`, `pace`, `echo`.
 //! - Queues and memory: `mailbox`, `memory_budget`, `pressure`.
 //! - Random ids: `random`.
 
@@ -15,6 +15,7 @@ pub(crate) mod rate;
 #[cfg(test)]
 pub(crate) mod simulated;
 pub(crate) mod time;
+pub(crate) mod timers;
 
 use std::{future::poll_fn, io, panic::resume_unwind};
 

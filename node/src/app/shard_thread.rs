@@ -12,7 +12,6 @@ mod packets;
 
 use std::{
     collections::BTreeMap,
-    pin::pin,
     rc::Rc,
     sync::{
         Arc,
@@ -23,10 +22,7 @@ use std::{
 
 use bytes::Bytes;
 use mesh::slot::Slots;
-use tokio::{
-    task::yield_now,
-    time::{sleep, timeout},
-};
+use tokio::{task::yield_now, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::packets::Packets;
@@ -34,6 +30,7 @@ use crate::{
     runtime::{
         self, clock, mailbox,
         time::{IDLE_TICK, until_tick},
+        timers::Timers,
     },
     server::{self, ClientPort, forward, session_move, transport::readers::Readers},
     shard::{
@@ -80,6 +77,7 @@ pub(crate) fn run(start: Start) -> std::io::Result<SavedSlots> {
 
 async fn serve(start: Start) -> std::io::Result<SavedSlots> {
     let Start { number, context, port, slots, inbox, listener, end, starting } = start;
+    let timers = Timers::start()?;
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     context.threads.register(usize::from(number));
@@ -96,17 +94,17 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
     if starting.fetch_sub(1, Ordering::AcqRel) == 1 {
         shard.context().health.set(Condition::Listening, true);
     }
-    turns(&shard, &mut readers, inbox).await;
+    turns(&shard, &mut readers, inbox, &timers).await;
     let _ = timeout(SHUTDOWN_TIMEOUT, shard.tasks_ended()).await;
     Ok(shard.with(|gateway| gateway.save_slots()))
 }
 
 /// Runs the shard's event loop until the shard stops. Cancel safe, because `Shard::turn` never awaits.
-async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Receiver<Message>) {
+async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Receiver<Message>, timers: &Timers) {
     let thread = usize::from(shard.number());
     shard.clone().wake_at_end();
     // It outlives the iterations, so that a short turn does not register it again.
-    let mut timer = pin!(sleep(Duration::ZERO));
+    let mut timer = timers.at(clock::now());
     let mut heartbeat_at = clock::now();
     let mut packets = Packets::new(shard.context().mesh.as_ref());
     while !shard.is_ending() {
@@ -115,9 +113,7 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
             yield_now().await;
         } else {
             packets.prepare_sleep();
-            if timer.deadline() != due.into() {
-                timer.as_mut().reset(due.into());
-            }
+            timer.reset(due);
             let other_input = async {
                 tokio::select! {
                     biased;

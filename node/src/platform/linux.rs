@@ -1,5 +1,6 @@
 //! The platform functions on Linux.
 
+mod alarm;
 mod cgroup;
 mod descriptors;
 mod processes;
@@ -25,6 +26,7 @@ use procfs::{
 use rustix::net::SendFlags;
 use socket2::SockRef;
 
+pub(crate) use self::alarm::Alarm;
 pub(crate) use self::descriptors::{bind_abstract_socket, receive_descriptor};
 pub(crate) use self::processes::{
     arguments_of, bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets,

@@ -1,5 +1,7 @@
 //! The platform functions from calls that both macOS and Linux have. `linux` documents what each function is for.
 
+mod alarm;
+
 use std::{
     ffi::OsString,
     fs, io,
@@ -19,6 +21,7 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 
+pub(crate) use self::alarm::Alarm;
 use super::{BACKLOG, OpenFile, ProcessStats, ResourceLimits, SharedMemory, bound_socket};
 
 pub(crate) const COUNTS_UDP_DROPS: bool = false;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustix::io::Errno;
+use tokio::time::timeout;
 
 use super::OpenFile;
 
@@ -22,6 +23,17 @@ macro_rules! checks {
         mod $system {
             use super::*;
             use crate::platform::$system as system;
+
+            #[tokio::test]
+            async fn an_alarm_expires_once_after_each_latest_setting() {
+                let alarm = system::Alarm::new().unwrap();
+                for delay in [0, 10, 10].map(Duration::from_millis) {
+                    alarm.set(Duration::from_secs(3_600));
+                    alarm.set(delay);
+                    timeout(Duration::from_secs(30), alarm.expired()).await.unwrap();
+                }
+                assert!(timeout(Duration::from_millis(30), alarm.expired()).await.is_err());
+            }
 
             #[test]
             fn two_listeners_share_a_port_on_linux() {

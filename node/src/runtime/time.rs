@@ -1,13 +1,15 @@
-//! The timers of the tasks that a simulation runs. Outside one they are Tokio's.
+//! The timers of the tasks that a simulation runs. Outside one they are those of `timers` and of Tokio.
 
 use std::time::Duration;
 
 #[cfg(not(test))]
-pub(crate) use tokio::time::{sleep, timeout};
+pub(crate) use tokio::time::timeout;
 
 use super::clock;
 #[cfg(test)]
 pub(crate) use super::simulated::{sleep, timeout};
+#[cfg(not(test))]
+pub(crate) use super::timers::sleep;
 
 /// The only period at which an idle node without a cluster wakes its threads.
 pub(crate) const IDLE_TICK: Duration = Duration::from_secs(1);

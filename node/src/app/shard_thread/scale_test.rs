@@ -108,9 +108,9 @@ impl ScaleTest {
             let (context, slots, inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
             let crowd =
                 ScaleTest { shard: Shard::new(0, context, slots, CancellationToken::new()), counters: Arc::default() };
-            let mut readers = Readers::new().unwrap();
+            let (mut readers, timers) = (Readers::new().unwrap(), Timers::start().unwrap());
             tokio::select! {
-                () = turns(&crowd.shard, &mut readers, inbox) => unreachable!("the shard is never cancelled"),
+                () = turns(&crowd.shard, &mut readers, inbox, &timers) => unreachable!("the shard is never cancelled"),
                 () = scenario(&crowd) => {}
             }
         });

@@ -14,14 +14,14 @@ use std::{
 
 use anyhow::Context as _;
 use mesh::{ClusterKeys, Driver, Mesh, NodeId};
-use tokio::{task::LocalSet, time::sleep};
+use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     app::mesh_events::Peers,
     config::NodeConfig,
     net::dual_stack,
-    runtime::{self, clock},
+    runtime::{self, clock, time::next_tick, timers::Timers},
     shard::context::Context,
 };
 
@@ -74,6 +74,7 @@ pub(super) fn bind(
         let _ended = ended;
         let runtime = runtime::single_threaded()?;
         LocalSet::new().block_on(&runtime, async move {
+            settings.timers = Some(Arc::new(Timers::start()?));
             let driver = mesh::bind(settings)?;
             // The send fails only if the thread that starts the node has aborted startup.
             let _ = bound.send(driver.handle());
@@ -107,7 +108,7 @@ async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: Cancellat
     let heartbeats = async {
         loop {
             context.health.beat(context.threads.mesh(), clock::now());
-            sleep(HEARTBEAT_INTERVAL).await;
+            next_tick(HEARTBEAT_INTERVAL).await;
         }
     };
     tokio::select! {
