@@ -17,7 +17,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -49,6 +49,8 @@ use crate::{
 /// The timeout for a peer's reply about a slot. A backfill page may wait for a busy disk. A dead peer is detected
 /// sooner, when its link fails.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long the thread's heartbeat may be postponed, so that it shares a wake-up with the shard's next timeout.
+const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(10);
 /// How long tasks have to finish at shutdown. Those still running are dropped with the thread.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -108,7 +110,8 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
     let mut heartbeat_at = clock::now();
     let mut packets = Packets::new(shard.context().mesh.as_ref());
     while !shard.is_ending() {
-        let due = shard.poll_timeout().into_iter().chain(readers.poll_timeout()).fold(heartbeat_at, Instant::min);
+        let work_at = shard.poll_timeout().into_iter().chain(readers.poll_timeout()).min();
+        let due = work_at.filter(|at| *at < heartbeat_at + HEARTBEAT_DELAY_MAX).unwrap_or(heartbeat_at);
         if shard.has_more() || readers.has_ready() || !inbox.is_empty() || due <= clock::now() {
             yield_now().await;
         } else {
