@@ -36,8 +36,13 @@ pub struct Config {
     /// start.
     pub forgets_unlisted: bool,
     /// Whether to refuse a new link to a node that has the same key but belongs to another deployment. A peer counts as
-    /// such if both nodes have this setting and share no seed, each node's seeds list its own address, and the seeds of
-    /// at least one omit the other's address. The setting has no effect with more than 200 seeds.
+    /// another deployment if all of these hold:
+    ///
+    /// - Both nodes have this setting, and they share no seed.
+    /// - Each node's seeds list its own address.
+    /// - The seeds of at least one node omit the other's address.
+    ///
+    /// The setting has no effect with more than 200 seeds.
     pub refuses_other_services: bool,
     /// Timer settings.
     pub timings: Timings,

@@ -138,8 +138,8 @@ impl Mesh {
         self.shared.seeking.store(seeking, Relaxed);
     }
 
-    /// When any lane of the link to node `from` last received bytes; `None` without a link. Fragments of a large frame
-    /// count too, so the node is seen to be alive while its other frames queue behind the large one.
+    /// When this node last received any bytes from node `from`; `None` without a link. Fragments of a large frame count
+    /// too, so a peer counts as alive while its other frames queue behind the large one.
     pub fn last_received(&self, from: NodeId) -> Option<Instant> {
         self.shared.links.load().get(&from)?.lanes().iter().filter_map(|lane| *lane.received_at.lock()).max()
     }

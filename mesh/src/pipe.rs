@@ -91,7 +91,8 @@ pub struct Pipe {
     counters: Arc<Counters>,
     /// Counts against the limit of open pipes, if this node opened the pipe.
     _permit: Option<OwnedSemaphorePermit>,
-    /// For a long-lived pipe, a token that includes it in the link's count of such pipes, whichever node opened it.
+    /// Keeps a long-lived pipe in its link's count of open long-lived pipes, whichever node opened it. `None` for a
+    /// short-lived pipe.
     _count: Option<Arc<()>>,
 }
 

@@ -33,9 +33,9 @@ use crate::{AsyncTimer, clock, inline, timers::sleep_until};
 
 /// How often the mesh thread checks a socket that it has lent.
 const PERIOD: Duration = Duration::from_millis(100);
-/// The mesh thread lends the UDP socket to the application's threads after this many reads within [`BUSY_WINDOW`]. At a
-/// lower rate, the periodic checks of a lent socket would cost more wake-ups than lending saves. The heartbeats of a
-/// few peers stay below this rate.
+/// After this many reads within [`BUSY_WINDOW`], the mesh thread lets the application's threads read the UDP socket. At
+/// a lower rate, checking periodically that they still read it would cost more wake-ups than it saves. The heartbeats
+/// of a few peers stay below this rate.
 const BUSY_READS: usize = 20;
 const BUSY_WINDOW: Duration = Duration::from_millis(400);
 /// The holder ids that belong to no [`Receiver`].

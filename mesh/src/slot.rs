@@ -227,8 +227,9 @@ impl Slots {
         }
     }
 
-    /// Encodes the state of each slot, which a cluster node stores at a graceful shutdown and passes back as
-    /// [`StoredSlot::saved`]. All outputs must have been performed, and the slots must get no further input.
+    /// Encodes the state of each slot. A cluster node stores it at a graceful shutdown, and passes it back as
+    /// [`StoredSlot::saved`] at its next start. Call it only after all outputs have been performed, and give the slots
+    /// no further input.
     pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
         self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)
     }

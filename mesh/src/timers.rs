@@ -6,7 +6,8 @@ pub use quinn::AsyncTimer;
 use quinn::{Runtime as _, TokioRuntime};
 use tokio::runtime::Handle;
 
-/// Makes the timers of QUIC and of gossip. They must expire on the mesh thread, but any thread may make or reset one.
+/// Creates the timers that QUIC and gossip use. The mesh thread must drive their expiry, but any thread may create or
+/// reset one.
 pub trait Timers: Debug + Send + Sync {
     /// A timer that completes at `deadline`.
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>>;
@@ -19,7 +20,7 @@ impl Timers for Handle {
     }
 }
 
-/// Resets `timer`, and completes at `deadline`. Cancel safe.
+/// Moves `timer` to `deadline`, and completes when it expires. Cancel safe.
 pub(crate) async fn sleep_until(timer: &mut Pin<Box<dyn AsyncTimer>>, deadline: Instant) {
     timer.as_mut().reset(deadline);
     poll_fn(|cx| timer.as_mut().poll(cx)).await;

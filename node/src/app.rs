@@ -220,8 +220,8 @@ fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
     let is_taken = context.settings().config.is_instance() && ended.as_ref().is_err_and(anyhow::Error::is::<RunError>);
     if is_taken {
-        // Save no slot state, because the data directory may be a copy. The state would then describe the roles of the
-        // other node, which still runs under this node number.
+        // Another running node may have this node's number, so the data directory may be a copy of that node's. Save no
+        // slot state, because it would describe the other node's roles.
         slots.clear();
     }
     let closed = save_slots(context, slots).and(context.store.close().context("the store was not closed cleanly"));

@@ -60,7 +60,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(ended.success())
 }
 
-/// The folder of a scenario. A run empties it, and must keep the records of other scenarios that have failed.
+/// The default output folder of a scenario. Each scenario has its own, because a run empties its folder, and the
+/// records of other scenarios that have failed must survive.
 fn folder_of(scenario: &str) -> PathBuf {
     run::target().join("chaos").join(scenario)
 }

@@ -38,7 +38,7 @@ pub(crate) fn command(selection: &Selection) -> Result<bool> {
     check_bugs(&[("worker/bugs", &detect::in_worker), ("node/bugs", &detect::in_node)], selection)
 }
 
-/// Runs the test that a bug names in the copy, and returns a description of the failure, if any.
+/// A function that runs a bug's test in the copy of the tree, and returns a description of the failure, if any.
 type Find<'a> = &'a dyn Fn(&TreeCopy, &str) -> Result<Option<String>>;
 
 /// A copy of the repository with its own target directory, into which bugs are injected.
@@ -63,7 +63,7 @@ pub(crate) fn check_bugs(folders: &[(&str, Find<'_>)], selection: &Selection) ->
         found += if bugs.is_empty() { 0 } else { count_found(&bugs, find)? };
     }
     println!("{found} of {selected} injected bugs found");
-    // A name that matches nothing is a mistake.
+    // Selecting no bug is a failure, unless `--changed` is the only filter.
     Ok(found == selected && (selected > 0 || (selection.changed && selection.only.is_empty())))
 }
 
@@ -137,7 +137,7 @@ impl TreeCopy {
         cargo
     }
 
-    /// Links a folder of installed packages into the copy.
+    /// Symlinks a folder of installed packages into the copy of the tree.
     fn share(&self, folder: &str) -> Result<()> {
         let link = self.tree().join(folder);
         if !link.is_symlink() {

@@ -2,7 +2,7 @@
 
 use pulldown_cmark::{Event, Options, Parser, Tag};
 
-/// The events of a page, each with its first line and its source.
+/// The Markdown parser's events for a page, each with its line number and its source text.
 pub(crate) fn events(page: &str) -> impl Iterator<Item = (usize, Event<'_>, &str)> {
     let line_ends: Vec<usize> = page.match_indices('\n').map(|(at, _)| at).collect();
     let events = Parser::new_ext(page, Options::ENABLE_TABLES).into_offset_iter();

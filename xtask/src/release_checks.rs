@@ -51,7 +51,8 @@ pub(crate) fn command(Options { groups, all, list }: &Options) -> Result<bool> {
     let rows = thread::scope(|scope| {
         let background = scope.spawn(|| {
             if has_lanes && !commands("upgrade").is_empty() {
-                // The check that needs the release builds it again after a failure, and reports that.
+                // Build the latest release early. Ignore a failure: the `upgrade` check retries the build and reports
+                // it.
                 _ = released::programs();
             }
             rows_of(BACKGROUND)
@@ -67,7 +68,8 @@ pub(crate) fn command(Options { groups, all, list }: &Options) -> Result<bool> {
     Ok(failed == 0)
 }
 
-/// Installs and builds what the lanes need, because they would do that at the same time and delay each other's tests.
+/// Installs and builds everything that the concurrent checks need. Otherwise they would all do that at the same time,
+/// and delay each other's tests.
 fn prepare_for_lanes() -> Result<()> {
     install::everything(true)?;
     install::client()?;
@@ -95,7 +97,8 @@ impl Checks {
         Ok(Checks { xtask, record, is_prepared: has_lanes })
     }
 
-    /// Whether a check has passed, and its row in the table of results.
+    /// Runs the check `cargo xtask LINE`, unless it has passed earlier. Returns whether it has passed, and its row in
+    /// the table of results.
     fn row_of(&self, line: &str, niceness: u8) -> (bool, String) {
         let row = |result: &str, times: &str| format!("{result:<10} {times}  cargo xtask {line}");
         if let Some(times) = self.record.times_of(line) {

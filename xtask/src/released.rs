@@ -32,7 +32,7 @@ pub(crate) fn programs() -> Result<PathBuf> {
     let (programs, target) = (folder().join("programs"), folder().join("target"));
     once(&programs, |draft| {
         println!("building the release {LATEST} (once, some minutes)");
-        // The release checks run tests that have timeouts meanwhile.
+        // Build at low priority, because the release checks meanwhile run tests that have timeouts.
         let mut cargo = run::cargo_at_low_priority(&["build", "--quiet", "--locked", "-p", "node", "-p", "loadtest"]);
         run::check(cargo.current_dir(tree()?).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
         for name in ["starling", "loadtest"] {
@@ -49,7 +49,8 @@ pub(crate) fn server() -> Result<PathBuf> {
     Ok(programs()?.join("starling"))
 }
 
-/// Creates a folder with `fill`, unless it exists. It appears only when it is complete, and other processes wait for it.
+/// Creates a folder with `fill`, unless it exists. The folder appears only when it is complete, and concurrent callers
+/// wait until then.
 fn once(path: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     fs::create_dir_all(folder())?;
     let lock = fs::File::create(path.with_extension("lock"))?;

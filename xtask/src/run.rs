@@ -51,7 +51,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     prepare_cargo(command(cargo_program()), arguments)
 }
 
-/// As [`cargo`], with a priority between those of normal and background steps.
+/// Like [`cargo`], but at niceness 10, which is between that of normal test steps and that of background steps.
 pub(crate) fn cargo_at_low_priority(arguments: &[&str]) -> Command {
     let mut nice = command("nice");
     nice.args(["-n", "10"]).arg(cargo_program());

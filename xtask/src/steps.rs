@@ -259,7 +259,8 @@ fn worker_chaos(parts: &[Part]) -> Result<Count> {
     let mut sum = Count::default();
     for part in parts {
         sum += chaos::workers::short(match part {
-            // The traffic does not slow down with the machine. At this rate, half a core serves the three instances.
+            // The test sends at a fixed rate even on a slow machine. With this tick, half a core is enough for its
+            // three instances.
             Part::Quick => &["--level", "recover", "--kinds", "deploy", "--tick", "300"],
             Part::Rest => &["--level", "default", "--kinds", "restart-node,kill-worker,kill-node"],
             Part::Long => &[],

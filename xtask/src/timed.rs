@@ -45,8 +45,8 @@ impl Xtask {
         Ok(Xtask(program))
     }
 
-    /// Runs the copy with the arguments that `prepare` adds, and returns whether it succeeded, its times and its output.
-    /// The output goes to `NAME.log` in the copy's folder.
+    /// Runs this copy of the xtask binary with the arguments that `prepare` adds. Returns whether it succeeded, its
+    /// running times and its output. The output also goes to `NAME.log` beside the binary.
     pub(crate) fn run(
         &self,
         name: &str,

@@ -43,8 +43,8 @@ impl FailureLog {
                     tracing::warn!(%addr, "refused a node of another service; give each service its own secret");
                 }
             }
-            // Log the remedy here, because the peer may have closed the connection first, with a reason that names
-            // none.
+            // Log how to fix a version mismatch here, because the peer may have closed the connection first, with a
+            // reason that does not explain the fix.
             (FailureKind::Refused, Direction::Dialled(Target { addr, .. }) | Direction::Accepted(addr))
                 if failure.refusal == Some(RefusalReason::Version) =>
             {

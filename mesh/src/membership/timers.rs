@@ -20,7 +20,7 @@ pub(super) struct Timers {
     pushed: u64,
     lag_limit: Duration,
     pause: Duration,
-    /// The end of the current pause in failure detection.
+    /// When failure detection resumes. It pauses after local timers have fired late.
     paused_until: Option<Instant>,
 }
 

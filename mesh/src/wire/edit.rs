@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excepted_room_that_only_begins_like_a_tag_is_not_read_as_one() {
+    fn an_excepted_room_whose_name_begins_with_a_zero_byte_is_not_read_as_metadata() {
         let header = [&b"\x20\x01\0\0\0\0\0\0\0\x02\0\0"[..], &[0; 19], &[9], &[0; 32]].concat();
         let rest = b"\0\x03/\0a\0\x09\0rQaABTjT\0\x09\0e0123abctext";
         let frame = Frame::decode([&header[..], rest].concat().into()).unwrap();

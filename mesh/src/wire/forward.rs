@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_of_a_bare_upgrade_is_stable_and_is_no_other_head() {
+    fn the_encoding_of_a_bare_upgrade_is_stable_and_decodes_as_no_other_message() {
         let (head, bytes) = (BareUpgrade { sid: "abc" }, b"\x50\x03abc");
         assert_eq!(head.encode()[..], bytes[..]);
         assert!(BareUpgrade::decode(bytes) == Some(head) && BareUpgrade::decode(b"\x02\x03abc").is_none());
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_of_a_move_request_is_stable_and_is_no_other_head() {
+    fn the_encoding_of_a_move_request_is_stable_and_decodes_as_no_other_message() {
         let (head, bytes) = (MoveRequest { sid: "abc" }, b"\x41\x03abc");
         assert_eq!(head.encode()[..], bytes[..]);
         assert!(MoveRequest::decode(bytes) == Some(head));

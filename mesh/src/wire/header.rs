@@ -46,7 +46,7 @@ pub(crate) enum Kind {
     Stream = 0x0c,
     /// One frame of the application.
     Application = 0x10,
-    /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`.
+    /// One piece of an application frame that is larger than `MAX_FRAME`. Layout: `bytes that follow u32 | bytes`.
     Fragment = 0x11,
 }
 

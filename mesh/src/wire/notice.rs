@@ -25,8 +25,8 @@ pub(crate) enum Notice {
     Progress,
     /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
-    /// Announces that the sender supports removing stored messages. It accompanies `Store` for the sake of 0.7.0 nodes,
-    /// which otherwise refuse edits and backups, and delete history by tombstone.
+    /// Announces that the sending node can remove stored messages. It is sent with each `Store` notice, because without
+    /// it a node of release 0.7.0 refuses edits and backups, and deletes history only with tombstones.
     AppliesRemovals,
     /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
     Edited { slot: u16, room: u64 },

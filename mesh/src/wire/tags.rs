@@ -60,8 +60,8 @@ impl Frame {
     }
 }
 
-/// Whether an entry of a frame's `except` list is a tag (encoded metadata) instead of an excluded room. An entry from a
-/// publisher may also begin with a zero byte, but then has no dot.
+/// Whether an entry of a frame's `except` list is a tag (encoded metadata) instead of an excluded room. A tag begins
+/// with a zero byte and contains a dot. A publisher's own entry may also begin with a zero byte, but then has no dot.
 fn is_tag(entry: &str) -> bool {
     entry.starts_with('\0') && entry.contains('.')
 }

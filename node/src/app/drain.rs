@@ -42,7 +42,8 @@ const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
 /// The extra time after the drain window for an instance without a persistent volume, which may be killed within
 /// seconds. It replaces `DRAIN_GRACE` and `LAST_INPUT_MAX`.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
-/// Under `starling start`, the time for a polling client to fetch its last packets once no worker has a connection.
+/// Under `starling start`, how long a drain waits for polling clients to fetch their last packets, after the workers'
+/// last connection has closed.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
 /// How long a balancer's keep-alive connections can end with a response. Closing an idle one races with its next request.
 const LAST_REUSE_MAX: Duration = Duration::from_secs(1);

@@ -28,8 +28,8 @@ use crate::{
 const POLL: Duration = Duration::from_millis(50);
 /// The final part of `drain.grace`, which is reserved for leaving the cluster and closing the store.
 const RESERVE: Duration = Duration::from_secs(10);
-/// How long after the drain window an instance without a persistent volume still waits to hand over the slots of which
-/// other nodes have a copy.
+/// How long after the drain window an instance without a persistent volume still waits to hand over its slots. It
+/// applies to the slots that are also replicated on other nodes.
 const QUICK_WAIT: Duration = Duration::from_secs(2);
 
 /// Why the wait ended before all slots were handed over.

@@ -36,7 +36,8 @@ fn page_servers(context: &Context) -> impl Iterator<Item = SocketAddr> {
     links.into_iter().filter_map(|link| link.http_address()).chain(without_worker)
 }
 
-/// Whether a server listens at an address. It tests that with a bind, because the server would notice a connect.
+/// Whether a server listens at an address. This tries to bind the address, because a test connection would be visible
+/// to the server.
 fn is_listening(address: SocketAddr) -> bool {
     platform::bound_socket(address, |_| Ok(())).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }

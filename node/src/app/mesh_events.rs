@@ -62,9 +62,9 @@ use crate::{
     worker::emitted,
 };
 
-/// A request that a node of 0.7.0 sends to each peer to learn which id formats the peer supports. After any reply other
-/// than [`ID_FORMS_REPLY`], the old node stores session ids unhashed or creates socket ids that begin with its node
-/// number.
+/// The name of a request that a node of release 0.7.0 sends to learn which id formats a peer supports. The reply must
+/// be [`ID_FORMS_REPLY`]. Otherwise the old node stores session ids unhashed, or creates socket ids that begin with its
+/// node number.
 const ID_FORMS_KIND: &str = "hashed-session-ids";
 const ID_FORMS_REPLY: &[u8] = &[1];
 
@@ -128,7 +128,8 @@ impl Peers {
     }
 
     fn frame(&self, from: mesh::NodeId, frame: Bytes) {
-        // Drop a heartbeat instead of waking the shards: at each tick they look up when each peer's bytes last arrived.
+        // Drop a heartbeat instead of waking the shards. They do not need it, because at each tick they look up when
+        // each peer's bytes last arrived.
         if is_heartbeat(&frame) {
             return;
         }

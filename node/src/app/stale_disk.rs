@@ -34,12 +34,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// down.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 const LINK_POLL: Duration = Duration::from_millis(20);
-/// How long an instance keeps hiding its old events from clients after it has met peers that know all erasures. Its
-/// slots merge with theirs in this time.
+/// An instance hides its old events from clients if some may have been erased while it was down. This is how long it
+/// keeps hiding them after it has met up-to-date peers, so that its slots can merge with theirs.
 const MERGE_WAIT: Duration = Duration::from_secs(5);
 
-/// What this node has last sent to each peer about missed erasures of history, keyed by the peer's number and
-/// generation.
+/// The last report that this node has sent to each peer about history erasures that it may have missed while it was
+/// down. The key is the peer's number and generation.
 type Informed = HashMap<(NodeId, u64), Knowledge>;
 
 /// Before the instance serves, queries its peers and decides whether to hide its old events from clients, because they
@@ -61,8 +61,9 @@ pub(super) async fn check(node: &NodeState) {
     }
 }
 
-/// Keeps exchanging information about missed erasures with the peers, and keeps the saved list of running peers
-/// current. Makes the hidden old events readable once no erasure can be missing. Never returns.
+/// Keeps exchanging reports with the peers about history erasures that a node may have missed while it was down, and
+/// keeps the saved list of running peers current. Lets clients read the old events again once no erasure can be
+/// missing. Never returns.
 pub(super) async fn watch(node: &NodeState) {
     if !node.settings().config.has_application() {
         return pending().await;
@@ -97,15 +98,15 @@ pub(super) fn record(node: &NodeState) {
     let mut running: BTreeSet<u16> = running_peers(&view, node.node).map(|member| member.node.0).collect();
     let is_silent = |member: &&Member| member.state == MemberState::Down && !member.left;
     let silent = Vec::from_iter(view.outside.iter().filter(is_silent).map(|member| member.node.0));
-    // If most nodes are silent, this node is probably the one that is cut off, so count them as running.
+    // If most nodes are unreachable, this node is probably the one that is cut off, so count them as running.
     if silent.len() > running.len() + 1 {
         running.extend(silent);
     }
     node.withheld.save(running);
 }
 
-/// Exchanges information about missed erasures with each running peer that has not been sent the current state. Returns
-/// whether all these peers have replied.
+/// Exchanges reports about history erasures that a node may have missed while it was down, with each running peer that
+/// lacks this node's current report. Returns whether all these peers have replied.
 async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
     let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return true };
     let peers = Vec::from_iter(running_peers(&view, node.node).map(|member| (member.node, member.generation)));
@@ -117,8 +118,8 @@ async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
     for (peer, reply) in due.into_iter().zip(replies) {
         match reply {
             Ok(knowledge) => node.withheld.merge(knowledge),
-            // A node of 0.7.0 refuses this request. It shows its old events regardless of missed erasures, so stop
-            // hiding them here too.
+            // A node of release 0.7.0 refuses this request. Such a node serves old events even if it has missed their
+            // erasure, so stop hiding them here too.
             Err(RequestError::Refused) => node.withheld.dismiss_doubt(),
             Err(_) => continue,
         }

@@ -17,8 +17,9 @@ use crate::runtime::{
 /// How long a link may wait for the shards to apply its bulk operations, in microseconds: per second, and in a burst.
 const MICROS_PER_SECOND: u64 = 250_000;
 const BURST_MICROS: u64 = 1_000_000;
-/// Each wait for the shards counts as at least this long against the link's time budget. Even a short wait ends a
-/// batch, so unlimited short waits would make a long loop of joins and emits five times slower.
+/// Each wait for the shards to apply a bulk operation counts as at least this long against the link's time budget. The
+/// reason is that even a short wait ends a batch: unlimited short waits would make a long loop of joins and emits five
+/// times slower.
 const CHARGE_MIN: Duration = Duration::from_millis(1);
 /// Each wait for the shards counts as at most this long, so that a stall of this node does not use up the link's time
 /// budget.
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_ends_after_a_thousand_short_waits() {
+    fn the_time_budget_allows_a_burst_of_a_thousand_short_waits() {
         let (mut barrier, now, mut waits) = (Barrier::new(true), clock::now(), 0);
         for _ in 0..2_000 {
             barrier.note_bulk(now);

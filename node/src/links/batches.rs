@@ -59,9 +59,9 @@ impl<'a> Batches<'a> {
     pub(super) fn new(context: &'a Context, link: Arc<Link>, sender: Sender<'a>) -> Batches<'a> {
         let collected = context.shards.iter().map(|_| Collected::default()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
-        // Only two kinds of link wait for their bulk operations: those that a node forwards in causal order, and local
-        // ones of an instance with several processes. A single process applies its bulk operations to its own sockets
-        // itself.
+        // Only two kinds of link wait until the shards have applied their bulk operations: links that another node
+        // forwards, and local links of an instance with several worker processes. An instance's only process need not
+        // wait, because it applies its bulk operations to its own sockets itself.
         let has_siblings = context.settings().config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
         let barrier = Barrier::new(sender.is_stamped() || (link.hello().is_own && has_siblings));
         let (unapplied, filled, removal) = (Unapplied::new(), Vec::new(), None);
@@ -108,8 +108,9 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Waits until the shards have applied this link's earlier bulk operations, if the barrier requires it. Call it
-    /// before any command that can trigger an application's handler.
+    /// Waits until the shards have applied this link's earlier bulk joins, leaves and disconnects, if `self.barrier`
+    /// requires that. Call it before any command that can trigger an application's handler, so that the handler sees
+    /// their effects.
     pub(super) async fn await_bulk_operations(&mut self) {
         if self.barrier.is_due() {
             self.flush().await;
@@ -178,8 +179,8 @@ impl<'a> Batches<'a> {
         }
         if self.barrier.take_due() {
             let began = clock::now();
-            // Taking the whole budget waits until every shard has finished the event-loop iteration in which it
-            // received its batch.
+            // `self.turn` limits the bytes that the shards have yet to process. Taking all of it waits until every
+            // shard has finished the event-loop iteration in which it received its batch.
             self.turn.take(TURN_BYTES).await;
             self.barrier.charge(began, clock::now());
         }

@@ -156,8 +156,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// Queues the worker's causal dependencies for all peers, at most once per read from the worker. They precede that
-    /// read's frames, because no frames of an earlier read are still pending.
+    /// Queues the worker's causal dependencies for all peers, at most once per read from the worker's link. The peers
+    /// receive them directly before the frames of that read, because all frames of earlier reads are already queued.
     fn stamp_all(&mut self) {
         self.stamper.stamp_all(self.context.workers.causes(), &mut self.shared);
     }

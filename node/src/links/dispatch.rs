@@ -167,8 +167,8 @@ impl<'a> Dispatcher<'a> {
     /// Pauses the link until the shards have been sent the causally earlier operations that `stamp` lists.
     async fn await_causes(&mut self, mut stamp: Stamp) {
         let (context, sender) = (self.context, self.batches.sender());
-        // Do not wait while the worker resends old operations. `stamp` could list their own effects, which in turn wait
-        // for them.
+        // Do not wait while the worker resends old operations. The dependencies in `stamp` could include effects of
+        // those operations, and both links would then wait for each other.
         let is_resending = matches!(self.link.hello().start, Start::Continued { upto, .. } if sender.position() < upto);
         if !sender.is_stamped() || is_resending || !context.workers.is_complete() {
             return;
@@ -197,7 +197,8 @@ impl<'a> Dispatcher<'a> {
         self.batches.sender().note_drained();
     }
 
-    /// Records which node's emitters send on this link, so that their delays are charged to that node.
+    /// Records which node's emitters send on this link, so that waits for their late operations count against that
+    /// node's time budget.
     pub(super) fn set_node(&mut self, node: NodeId) {
         self.batches.sender().set_node(node);
     }

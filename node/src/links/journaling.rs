@@ -71,8 +71,8 @@ fn entry_of(command: &Command) -> Option<(&str, Entry)> {
         }
         _ => return None,
     };
-    // A publish for a replay does not count as a marker of a stored message. The worker chose it by event name alone,
-    // so it may never be stored in its room.
+    // `is_marker` means that the entry stands for a message in the room's stored history. That is not certain for a
+    // `--replay` publish, which the worker selects by event name alone, so the room may never store it.
     let is_marker = matches!(command, Command::Publish(Publish { is_for_replay: false, .. }));
     let entry = Entry::new(&target.rooms, &target.except, effect);
     Some((&target.namespace, Entry { types: target.types.clone(), local: target.local, is_marker, ..entry }))

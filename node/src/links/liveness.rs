@@ -56,8 +56,9 @@ pub(super) fn ping_interval(node: &NodeState, worker: &Hello) -> Duration {
     if node.is_only_node_of(worker) { IDLE_TICK } else { PING_INTERVAL }
 }
 
-/// Sends periodic `PING` and `PROBE` frames on a worker's direct link, whose reader detects the worker's silence. If
-/// another node forwards the link, this function detects the silence itself, and sends no `PROBE`.
+/// Sends periodic `PING` frames, and `PROBE` frames that measure the worker's queueing delay. On a direct link, the
+/// link's reader detects a silent worker. On a link that another node forwards, this function detects it, and sends no
+/// `PROBE`.
 pub(super) async fn watch(node: &NodeState, link: &Link) -> ! {
     if let Some(carrier) = link.hello().carrier {
         watch_carried(node, link, PeerSilence::new(carrier)).await;
@@ -67,8 +68,8 @@ pub(super) async fn watch(node: &NodeState, link: &Link) -> ! {
         let wait = until_tick(if link.only_broadcasts() { interval.max(FOREIGN_PING_INTERVAL) } else { interval });
         let due = clock::now() + wait;
         sleep(wait).await;
-        // Record a stall before the worker's next frames are read. That order holds because the link's reader runs
-        // later in the same task.
+        // A late timer means that this node has stalled. This is recorded before the worker's next frames are read,
+        // because the link's reader runs later in the same task.
         if clock::now() >= due + STALL_MIN && node.carries_links_of(link.hello()) {
             node.workers.causes().note_stall();
         }

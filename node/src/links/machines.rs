@@ -27,7 +27,8 @@ use crate::{
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "worker-machine";
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The shorter polling interval, used while a known peer has stopped running or has yet to report its machine again.
+/// The shorter interval for querying which machine each peer runs on. It applies while a known peer has stopped
+/// running, or has yet to report its machine again.
 const QUICK_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A worker that falls silent later than this after a node went down has outlived that node.

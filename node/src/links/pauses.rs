@@ -59,8 +59,8 @@ pub(crate) async fn watch(context: &Context) {
     }
 }
 
-/// The workers and emitter feeds whose operations this node may have missed while it was frozen, and the peers that can
-/// tell.
+/// The workers and emitter feeds whose operations this node may have missed while it was frozen, and the peers
+/// (`witnesses`) that ran before the freeze and so can report those operations.
 struct Doubt {
     witnesses: Vec<Peer>,
     /// The most recent link of each such worker or emitter feed, by its id.
@@ -79,8 +79,8 @@ impl Doubt {
         self.since = clock::now();
     }
 
-    /// Queries the peers that were running before this node froze. Stops tracking each worker or emitter feed of which
-    /// no such peer has more operations than this node.
+    /// Queries the peers that were running before this node froze. If any replies, keeps tracking only the workers and
+    /// emitter feeds for which a peer has operations that this node lacks.
     async fn consult(&mut self, context: &Context) {
         let running = directory::peers(context).into_iter().filter(|peer| self.witnesses.contains(peer));
         let replies = join_all(running.map(|peer| audit::heads(context, peer.0))).await;
@@ -109,7 +109,8 @@ impl Doubt {
                 worker = id,
                 "a worker has vanished while this node was paused, and no peer knows its broadcasts"
             );
-            // Report one more operation than this node knows of, so that no session can be recovered across the loss.
+            // Report a position beyond the last operation that this node has received, so that no session can be
+            // recovered across the lost operations.
             absence::report_gap(context, id, link.reached().position() + 1);
             false
         });

@@ -39,7 +39,7 @@ thread_local! {
     static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread has read from a worker link that another node forwards over QUIC, since the last call.
+/// Whether, since the last call, this thread has read from a worker's link that another node forwards over QUIC.
 pub(crate) fn take_has_read() -> bool {
     HAS_READ.take()
 }

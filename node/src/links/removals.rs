@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// How long to keep requesting missing bulk joins, leaves and disconnects from the peers. If no peer has supplied them
-/// by then, any socket may be affected.
+/// by then, this node must assume that they affect every socket.
 const REQUESTS_MAX: Duration = Duration::from_secs(5);
 const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 
@@ -136,8 +136,8 @@ async fn settle(context: &Context, (source, position): Cause) {
         Some((position, Vec::new()))
     } else {
         let request = request_missed(context, (source, position), after, is_known);
-        // If this node has never seen `source` and no peer supplies its operations, it ended before these nodes
-        // started, so nothing is missing.
+        // If the request times out and this node has never seen the worker or emitter feed `source`, assume that
+        // nothing is missing: `source` ended before the running nodes started.
         timeout(REQUESTS_MAX, request).await.ok().or((!is_known).then(|| (position, Vec::new())))
     };
     let upto = missed.as_ref().map_or(position, |(upto, _)| *upto);
@@ -153,7 +153,8 @@ async fn settle(context: &Context, (source, position): Cause) {
             "an instance's changes of rooms are late; closing the connections that they concern"
         );
         outstanding.iter().flat_map(|bulks| bulks.iter()).for_each(|bulk| prevent_recovery(context, bulk));
-        // If the operations are unknown or too many to record, the shards close all sockets.
+        // `None` makes the shards close all sockets. That happens if the missing operations are unknown, or too many to
+        // record.
         let recorded = outstanding.filter(|bulks| causes.overtake(source, bulks));
         context.send_to_shards(|| WorkerMessage::Overdue(source, recorded.clone()));
     }
@@ -194,8 +195,8 @@ fn prevent_recovery(context: &Context, Bulk { target, action, .. }: &Bulk) {
     }
 }
 
-/// This node's position in the operations of a worker or emitter feed that is not linked now. A node that started after
-/// it has adopted the position of its peers.
+/// The position up to which this node has the operations of a worker or emitter feed that is not linked now. If this
+/// node started after that link ended, it has adopted its peers' position.
 fn absent_position(context: &Context, source: u64) -> Option<u64> {
     context.workers.continuity().position_of(&id_of(source))
 }

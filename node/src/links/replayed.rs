@@ -28,7 +28,7 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
         Command::Broadcast(broadcast) | Command::RemoveValue(broadcast) => {
             (&broadcast.packet, &|| obstacle(context, broadcast))
         }
-        // Exceptions do not prevent storing here, because such a publish excepts only the emitting socket and the
+        // The `except` list does not prevent storing this publish, because it names only the emitting socket and the
         // sockets to which the worker has sent the event itself.
         Command::Publish(publish) if publish.is_for_replay => (&publish.broadcast.packet, &|| {
             obstacle(context, &publish.broadcast).filter(|why| *why != Unstored::Excepted)
@@ -43,8 +43,8 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
     if let Some(index) = replay::index_of(config, packet.frames()).filter(|index| names.is_active(*index)) {
         why().into_iter().for_each(|why| names.explain(&config.events[index], why));
     } else if let Some(index) = retained::index_of(config, packet.frames()) {
-        // Warn about exceptions only for a `RETAIN` frame that deletes the retained event. Only that frame shows that
-        // the broadcast excepts more than the emitting socket.
+        // Warn about an `except` list only if the worker's `RETAIN` frame deletes the retained event. In other frames
+        // the list may name just the emitting socket, which is harmless.
         let applies = |why: &Unstored| match why {
             Unstored::OneSocket | Unstored::Local | Unstored::Acks => true,
             Unstored::Excepted => is_removal,

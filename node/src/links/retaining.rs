@@ -57,7 +57,8 @@ pub(crate) async fn watch(context: &Context) {
 }
 
 /// Where a broadcast is retained for one of its rooms. `log` is the hidden room that stores the event. `foreign` is an
-/// `except` entry for the members that joined with the other type, such as "7" instead of 7.
+/// `except` entry that excludes members who joined the room name with another type, such as the string "7" instead of
+/// the number 7.
 struct Target {
     log: RoomKey,
     foreign: Option<ByteString>,
@@ -83,9 +84,9 @@ impl<'a> Retaining<'a> {
         Some(Retaining { context, link: link.clone(), budget: Budget::shared(values.free().clone(), PENDING_BYTES) })
     }
 
-    /// Records that this node has received a plain broadcast of a retained event, and schedules a check that it was
-    /// stored. The check is needed because a worker sends the separate `RETAIN` frame only once, and a worker of
-    /// release 0.7.0 sends none.
+    /// Records that this node has received a broadcast whose event is in `replay.retain`, and schedules a check that
+    /// the event was stored. It may not be, because the worker requests that in a separate `RETAIN` frame. That frame
+    /// is never resent, and a worker of release 0.7.0 does not send it.
     pub(super) fn note(&self, broadcast: &Broadcast) {
         let targets = self.targets(broadcast);
         if !targets.is_empty() {
@@ -181,8 +182,8 @@ impl<'a> Retaining<'a> {
         stamp
     }
 
-    /// The timestamp with which this node recorded `event` for `target`, or a new one if it has no record. `None` if
-    /// the last recorded event is a different one, which supersedes `event`.
+    /// The timestamp that orders the retained `event` in the room of `target`: the one recorded when the event arrived,
+    /// or a new one if the room has no record. `None` if a different event has arrived since, which supersedes `event`.
     fn stamp_of_earlier(&self, target: &Target, event: EventKey) -> Option<Stamp> {
         let last = self.context.workers.values().seen().last(&target.log);
         Some(last.unwrap_or_else(|| self.new_stamp(event))).filter(|stamp| stamp.event == Some(event))

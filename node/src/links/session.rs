@@ -265,8 +265,8 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
             "nodes": directory.nodes(),
             "workers": ids(|_| true),
             "own": ids(|hello| hello.is_own),
-            // `revised` must list all workers. Otherwise a worker of release 0.7.0 keeps recovery sessions in its own
-            // memory.
+            // `revised` is for workers of release 0.7.0. Unless it lists all workers, they keep the sessions for
+            // connection state recovery in their own memory.
             "revised": ids(|_| true),
             "guarded": context.workers.facts().is_guarded(),
             "draining": draining,

@@ -14,11 +14,11 @@ const RESERVE_BYTES_MAX: u64 = 256 * MIB;
 const WHOLE_SHARE: u64 = 50;
 /// History leaves one in this many bytes to a journal that needs them.
 const JOURNAL_SHARE: u64 = 3;
-/// The rooms' message caches may use 1/N of the history budget. The records of replay rooms without members may use
-/// another 1/N.
+/// The rooms' message caches may use the history budget divided by this. The in-memory state of rooms that have events
+/// to replay but no members may use as much again.
 const CACHE_SHARE: u64 = 4;
-/// With `replay`, the ids of recent events and the store's index may use 1/N of `limits.memory_bytes`. The rooms'
-/// message caches and the rooms' records may each use that amount divided by `CACHE_SHARE`.
+/// With `replay`, the ids of recent events and the store's index may use `limits.memory_bytes` divided by this. The
+/// rooms' message caches and the rooms' in-memory state may each use that amount divided by `CACHE_SHARE`.
 const CONFIGURED_SHARE: u64 = 4;
 const JOURNAL_BYTES_MIN: u64 = MIB;
 /// Enough for a few messages of the default maximum size.
@@ -79,16 +79,16 @@ impl Shares {
         Shares { journal: journal.max(JOURNAL_BYTES_MIN), ..Shares::UNLIMITED }
     }
 
-    /// Limits the caches, the room records and the indexes to fractions of `limit` (`limits.memory_bytes`). `replay`
-    /// needs these limits, because by default it keeps every room for a day.
+    /// Limits the rooms' message caches, the rooms' in-memory state and the indexes to fractions of `limit`
+    /// (`limits.memory_bytes`). `replay` needs these limits, because by default it keeps every room for a day.
     pub(crate) fn with_replay_within(self, limit: u64) -> Shares {
         let (indexes, caches) = (limit / CONFIGURED_SHARE, limit / CONFIGURED_SHARE / CACHE_SHARE);
         Shares { caches, records: caches, indexes, ..self }
     }
 }
 
-/// Which new events a store on disk accepts for `replay`. Such a store evicts no readable event for lack of memory, so
-/// its in-memory index is bounded by not storing more.
+/// Which new events a store on disk accepts for `replay`. Such a store never evicts readable events to free memory, so
+/// the only way to bound its in-memory index is to refuse new events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Storing {
     All,
@@ -101,9 +101,9 @@ pub(crate) enum Storing {
 impl Storing {
     pub(crate) const ALL: [Storing; 3] = [Storing::All, Storing::KnownRooms, Storing::Nothing];
 
-    /// Decides which events to store while the indexes take `held` bytes. `whole` is the container's memory, and `left`
-    /// is the part that is available for the memory budget and its reserve. The indexes may also take a part of that
-    /// reserve, because an event that is not stored is lost.
+    /// Decides which new events to store while the in-memory indexes take `held` bytes. `whole` is the container's
+    /// memory, and `left` is the part of it that is available for the memory budget and a reserve. The indexes may
+    /// exceed the budget by up to half of that reserve, because an event that is not stored is lost.
     pub(crate) fn of(held: u64, whole: u64, left: u64) -> Storing {
         let budget = budget(whole, left);
         let step = left.saturating_sub(budget) / 4;
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_stays_within_the_budget_until_its_indexes_alone_fill_that() {
+    fn replay_memory_stays_within_the_budget_until_its_indexes_alone_fill_the_budget() {
         let full =
             Shares { journal: 99 * MIB, store: 99 * MIB, caches: 99 * MIB, records: 99 * MIB, ..Shares::default() };
         for indexes in [0, 10 * MIB, 30 * MIB] {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_stops_taking_new_rooms_and_then_all_events_while_half_of_the_reserve_is_free() {
+    fn a_disk_store_refuses_new_rooms_and_then_all_events_while_half_of_the_reserve_is_free() {
         for (left, held) in [(120, [59, 60, 79, 80]), (4_096, [3_903, 3_904, 3_967, 3_968])] {
             let decisions = held.map(|held| Storing::of(held * MIB, 2 * left * MIB, left * MIB));
             assert_eq!(decisions, [Storing::All, Storing::KnownRooms, Storing::KnownRooms, Storing::Nothing]);

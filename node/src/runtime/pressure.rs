@@ -80,10 +80,11 @@ pub(crate) struct Shortage {
     pub(crate) sheds_idle: bool,
     /// While more bytes than this wait for clients, those with the longest queues are closed.
     pub(crate) queue_bytes_max: Option<u64>,
-    /// Whether memory is so short that a public IP address with most of the connections gets no new session.
+    /// Whether memory is so short that the node refuses new sessions from a public IP address that has most of the
+    /// connections.
     pub(crate) is_severe: bool,
-    /// The number of HTTP connections that would use up the memory. Only above it does the IP address with most of the
-    /// connections lose its requests.
+    /// The number of HTTP connections that would use up the memory. Only above this number does the node drop requests
+    /// of the IP address that has most of the connections.
     pub(crate) http_connections_max: Option<usize>,
 }
 
@@ -127,7 +128,7 @@ pub(crate) struct Pressure {
     is_severe: AtomicBool,
     /// 0 stands for no limit.
     http_connections_max: AtomicUsize,
-    /// The limit for the rooms' message caches on all shards; 0 for no limit.
+    /// The byte limit for the rooms' message caches on all shards together; 0 for no limit.
     cache_bytes_max: AtomicU64,
     /// 0 stands for no limit.
     backlog_bytes_max: AtomicU64,

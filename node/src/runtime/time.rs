@@ -1,4 +1,5 @@
-//! The timers of the tasks that a simulation runs. Outside one they are those of `timers` and of Tokio.
+//! Timers for the tasks that also run in simulations. Tests use the `simulated` module. Production uses `timers` for
+//! `sleep`, and Tokio for `timeout`.
 
 use std::time::Duration;
 

@@ -1,9 +1,12 @@
-//! The timers of the threads that wake while a node is idle. They wake their thread once, when they are due.
+//! Timers that wake their thread only once, when they are due. They replace Tokio's on the threads that run while a
+//! node is idle.
 //!
-//! Tokio's timer wheel wakes a thread a second time for each timer beyond 64 ms, and again when another thread moves a
-//! timer forward, as QUIC does for most packets. Wake-ups are most of what a node with little traffic costs.
+//! Tokio's timer wheel wakes a thread a second time for each timer longer than 64 ms. It wakes it again when another
+//! thread moves a timer to an earlier time, as QUIC does for most packets. Wake-ups are most of the CPU cost of a node
+//! with little traffic.
 //!
-//! Invariant: while a timer has a waker, the alarm is set no later than its deadline, rounded up to a millisecond.
+//! Invariant: while a task waits for a timer, the thread's *alarm* (the one timer that wakes it) is set no later than
+//! that timer's deadline, rounded up to a millisecond.
 
 use std::{
     cell::RefCell,
@@ -22,16 +25,16 @@ use tokio::runtime::{self, Handle};
 use super::clock;
 use crate::platform::Alarm;
 
-/// The alarm stays early by up to this many milliseconds, so that a timer which each packet postpones does not cost a
-/// system call each time.
+/// The thread's alarm is not reset if it would fire at most this many milliseconds before the first timer. A timer that
+/// each packet postpones then does not cost a system call each time.
 const EARLY_MS_MAX: u64 = 2;
 
 thread_local! {
     static STARTED: RefCell<Option<(runtime::Id, Timers)>> = const { RefCell::new(None) };
 }
 
-/// Completes after `duration`, and not before a millisecond, so that a loop cannot spin. A runtime that has not started
-/// its [`Timers`] uses Tokio's.
+/// Completes after `duration`, but waits at least a millisecond, so that a loop cannot spin. It uses Tokio's timer if
+/// [`Timers::start`] has not been called on the current runtime.
 pub(crate) fn sleep(duration: Duration) -> impl Future<Output = ()> {
     let started = STARTED.with_borrow(Clone::clone).filter(|(id, _)| *id == Handle::current().id());
     match started.zip(clock::now().checked_add(duration.max(Duration::from_millis(1)))) {
@@ -40,21 +43,22 @@ pub(crate) fn sleep(duration: Duration) -> impl Future<Output = ()> {
     }
 }
 
-/// The timers of one runtime.
+/// The timer queue of one Tokio runtime. One alarm wakes the runtime's thread when the first timer is due.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     alarm: Alarm,
-    /// The queue's times are milliseconds since this instant, so that timers which are almost equal expire together.
+    /// The queue stores deadlines as whole milliseconds since this instant, so that timers with almost equal deadlines
+    /// expire together.
     origin: Instant,
     queue: Mutex<Queue>,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The wakers of the pending timers, by their time and a serial number.
+    /// The wakers of the pending timers, keyed by deadline in milliseconds and by a serial number.
     wakers: BTreeMap<(u64, u64), Waker>,
     serial: u64,
     alarm_ms: Option<u64>,
@@ -96,7 +100,8 @@ impl Shared {
         self.origin + Duration::from_millis(ms)
     }
 
-    /// Moves the alarm to the first timer, unless it is close enough before it.
+    /// Sets the alarm to the earliest deadline in the queue, unless it is already set at most `EARLY_MS_MAX` before
+    /// that.
     fn set_alarm(&self, queue: &mut Queue) {
         let Some((&(first, _), _)) = queue.wakers.first_key_value() else { return };
         if queue.alarm_ms.is_none_or(|alarm| first < alarm || first - alarm > EARLY_MS_MAX) {
@@ -208,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_thread_can_move_a_timer_forward() {
+    async fn another_thread_can_move_a_timer_to_an_earlier_time() {
         let mut timer = Timers::start().unwrap().at(clock::now() + HOUR);
         assert!((&mut timer).now_or_never().is_none());
         let (sender, receiver) = tokio::sync::oneshot::channel();

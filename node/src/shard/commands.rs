@@ -31,8 +31,8 @@ pub(crate) const PAGE_MAX: u32 = 1_000;
 /// Maximum size of one page in bytes, both per node and after merging.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// A pseudo room name that encodes [`DisconnectScope::Client`] in the mesh protocol. It is added to the `except` list
-/// of a disconnect command.
+/// Encodes [`DisconnectScope::Client`] in the mesh protocol: a disconnect command with that scope has this invalid room
+/// name in its `except` list.
 const WHOLE_CLIENT: &[u8] = b"\x01client";
 
 /// Marks a flush command in the mesh protocol. A flush is encoded as a leave of this invalid room name and of each

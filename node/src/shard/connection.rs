@@ -150,8 +150,8 @@ impl Connection {
     }
 
     /// Records whether the connection's newest WebSocket request has neither a user agent nor extensions (`is_bare`),
-    /// which suggests a client that ignores close frames. The hint is used only under `starling start`, to match a
-    /// stock Socket.IO server, whose process also exits without sending close frames.
+    /// which suggests a client that ignores close frames. This applies only under `starling start`, where the node must
+    /// behave like a stock Socket.IO server, whose process exits without sending close frames.
     pub(crate) fn note_websocket(&mut self, is_bare: bool, config: &NodeConfig) {
         if let CloseFrames::Unknown { is_bare: noted } = &mut self.close_frames {
             *noted = is_bare && config.has_application();

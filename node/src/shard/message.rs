@@ -156,7 +156,8 @@ pub(crate) enum StoreMessage {
     Read { read: u64, found: Option<Found> },
     /// One page of the scan of a slot.
     Scanned { scan: u64, scanned: Option<Scanned> },
-    /// The reply to `Output::Confirm`. `durable` is set if the slot's writes have reached the requested `WriteStage`.
+    /// The store's reply to a slot's `Output::Confirm`, which waits for the slot's earlier writes. `durable` is set if
+    /// they have reached the requested `WriteStage`.
     Confirmed { slot: u16, id: u64, durable: bool },
 }
 
@@ -172,7 +173,8 @@ pub(crate) enum AdminMessage {
     Stored { request: StoredRequest, replies: mpsc::Sender<StoredReply> },
     /// Ends the grace period of the users who have left. The reply counts those who are not offline yet.
     ExpireUsers { reply: oneshot::Sender<usize> },
-    /// Closes up to `count` connections. `motive` is set only in an automatic rebalance, and gives its reason.
+    /// Closes up to `count` connections, so that their clients can reconnect to other nodes. `motive` is the reason for
+    /// an automatic rebalance, and `None` otherwise.
     Shed { count: usize, reason: CloseReason, motive: Option<Motive>, reply: oneshot::Sender<ShedResult> },
 }
 

@@ -25,8 +25,8 @@ pub(crate) const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 const HOLD_ROUND_TRIPS: u32 = 4;
 const HOLD_MIN: Duration = Duration::from_millis(300);
 const HOLD_MAX: Duration = Duration::from_secs(1);
-/// The longest time for which a new session's handshake is kept for a move to another node. Also how long the reason is
-/// kept why a session cannot move.
+/// The longest time for which a new session's handshake is kept for a move to another node. If the session cannot move,
+/// the reason is kept for this long instead.
 const KEEP_FOR: Duration = Duration::from_secs(10);
 /// The most requests that are held for one session: a poll, a POST and an upgrade.
 const HELD_MAX: usize = 3;
@@ -57,9 +57,9 @@ pub(crate) struct Movable {
     pub(crate) handshake: Bytes,
     /// Whether the client opens its WebSocket without waiting for the replies to its first requests.
     pub(crate) upgrades_at_once: bool,
-    /// Whether the application may keep this client's user in the memory of this instance. That works with stock
-    /// servers behind a load balancer with sticky sessions, so such a session moves only if polls are seen to reach
-    /// other nodes.
+    /// Whether the application may keep state about this client's user in this instance's memory, which works behind a
+    /// load balancer with sticky sessions. Such a session moves only after polls have reached other nodes, which shows
+    /// that sessions are not sticky.
     pub(crate) may_rely_on_instance: bool,
     /// How long after its handshake the session may take to move to the node that receives its WebSocket.
     pub(crate) time_limit: Duration,
@@ -71,8 +71,8 @@ enum State {
     /// A move is in progress: another node is opening its own session from the handshake.
     Offered,
     Stays(RelayCause),
-    /// The session is now `to`, on another node. The entry is kept for `idle_max` after each request, because the
-    /// upgrade can fail and leave the client polling with the old id.
+    /// The session has moved to another node, where its id is `to`. The entry is kept for `idle_max` after each
+    /// request, because the WebSocket upgrade can fail and leave the client polling with the old id.
     Moved {
         to: Sid,
         idle_max: Duration,

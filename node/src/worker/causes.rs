@@ -41,16 +41,17 @@ use crate::{
     },
 };
 
-/// How often a link that is paused for causal order charges the elapsed time to the instances whose operations are
-/// late.
+/// A link pauses while operations that causally precede its next one are missing. This is how often it then counts the
+/// elapsed time against the time budget of the instances that should send them.
 const TICK: Duration = Duration::from_millis(10);
-/// The most waiting time that is counted per `TICK`, so that a stall of this node is not blamed on another instance.
+/// The most waiting time that one `TICK` counts against another instance's time budget. A longer tick means that this
+/// node itself has stalled.
 const CHARGE_MAX: Duration = Duration::from_millis(30);
-/// A link may wait this long for causally earlier operations before the delay is charged to the instance that owes
-/// them. Even healthy instances delay some frames.
+/// How long a link may wait for causally earlier operations before the delay counts against the time budget of the
+/// instance that should send them. Even healthy instances delay some frames.
 const FREE_LAG: Duration = Duration::from_millis(10);
-/// The longest time for which a link pauses for one list of causal dependencies. It applies when the link that owes the
-/// operations is busy, because such a delay is not charged to any instance's time budget.
+/// The longest pause of a link for one list of causal dependencies. This limit matters when the missing operations are
+/// on a link that is still processing input, because no instance's time budget pays for such a delay.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A link stops waiting for another worker's or emitter's bulk join, leave or disconnect once it has waited
 /// `REMOVAL_LAG_MAX` in total, and the link that should bring the operation has had no input for `REMOVAL_QUIET`.
@@ -78,7 +79,7 @@ pub(crate) struct Version(u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SenderProgress {
     pub(crate) has_linked: bool,
-    /// The position of the last operation that the shards have been sent.
+    /// The position (sequence number) of the last operation that this node has sent to its shards.
     pub(crate) passed: u64,
     /// All bulk joins, leaves and disconnects up to this position have been applied, or have timed out.
     pub(crate) reached: u64,
@@ -150,19 +151,22 @@ impl Causes {
         self.0.lock().settle(upto, clock::now());
     }
 
-    /// Records bulk operations of `source` that have timed out, and that later operations will now overtake. Returns
-    /// false if the record would exceed its size limit.
+    /// Records bulk joins, leaves and disconnects of the worker or emitter feed `source` for which the wait has timed
+    /// out, so that later operations now go first. Returns false if there are too many to record.
     pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
         self.0.lock().overtake(source, bulks)
     }
 
-    /// Whether this bulk operation has timed out, so that later operations may have been applied before it.
+    /// Whether this node has stopped waiting for this bulk join, leave or disconnect, so that later operations may have
+    /// been applied before it.
     pub(crate) fn is_overtaken(&self, bulk: Cause) -> bool {
         self.0.lock().is_overtaken(bulk)
     }
 
-    /// The timed-out bulk operations that name a room whose members `later` changes, so that they may now affect other
-    /// sockets. They are grouped by the worker or emitter feed that issued them, omitting `own`.
+    /// The overdue bulk joins, leaves and disconnects that name one of the rooms in `later`. A later operation has
+    /// changed the members of those rooms, so the overdue ones may now affect other sockets.
+    ///
+    /// The result is grouped by the worker or emitter feed that issued them, and omits `own`.
     pub(crate) fn affected_by(&self, own: u64, later: ChangedRooms<'_>) -> Vec<(u64, Vec<Arc<Bulk>>)> {
         self.0.lock().affected_by(own, later)
     }
@@ -183,8 +187,8 @@ impl Causes {
         }
     }
 
-    /// Completes when a link has waited too long for a bulk operation of `source`. Adds the time waited to `lag`, which
-    /// is the waiting link's total delay.
+    /// Completes when a link has waited too long for a bulk join, leave or disconnect of the worker or emitter feed
+    /// `source`. Adds the time waited to `lag`, which is the waiting link's total delay.
     pub(crate) async fn overdue(&self, source: u64, lag: &mut Duration) {
         let mut length = Duration::ZERO;
         while let Some(SenderProgress { passed, reached, quiet, .. }) = self.progress_of(source) {
@@ -220,11 +224,12 @@ impl<'a> From<&'a Bulk> for ChangedRooms<'a> {
 pub(crate) struct Sender<'a> {
     causes: &'a Causes,
     source: u64,
-    /// Whether a node forwards this link's operations with their causal dependencies. Only then may they become
-    /// dependencies of others, because on a direct TCP link they can arrive before the worker's own node has them.
+    /// Whether a node forwards this link's operations together with their causal dependencies. Only such operations can
+    /// become dependencies of others. Those on a direct TCP link cannot, because they may arrive here before the
+    /// worker's own node has them.
     is_stamped: bool,
-    /// The positions of the last operation for all nodes that the link has read (`collected`), and of the last one that
-    /// it has sent to the shards (`passed`).
+    /// Two positions (sequence numbers) in the operations that the worker or emitter feed sends to all nodes: the last
+    /// one that this link has read (`collected`), and the last one that it has sent to the shards (`passed`).
     collected: u64,
     passed: u64,
     is_busy: bool,
@@ -247,16 +252,16 @@ impl Sender<'_> {
         self.causes.0.lock().set_node(self.source, node);
     }
 
-    /// Sets whether the link has input to process. If it has, its operations are late because of this node, so the
-    /// delay is not charged to the sending instance.
+    /// Sets whether the link has input to process. While it has, this node is the reason why the link's operations are
+    /// late, so other links' waits for them do not count against the sending instance's time budget.
     pub(crate) fn set_busy(&mut self, is_busy: bool) {
         if std::mem::replace(&mut self.is_busy, is_busy) != is_busy {
             self.causes.0.lock().set_busy(self.source, is_busy, self.is_stamped, clock::now());
         }
     }
 
-    /// Resets the link's total waiting time, because the link has read all its input. Until then even short waits add
-    /// up.
+    /// Resets the total time for which the link has waited for causally earlier operations. Call it when the link has
+    /// read all its input. Until then even short waits add up.
     pub(crate) fn note_drained(&mut self) {
         self.lag = Duration::ZERO;
     }
@@ -299,8 +304,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Completes when the shards have been sent the operations that `stamp` lists. It stops waiting for an instance
-    /// that is so late that it becomes exempt from causal order.
+    /// Completes when the shards have been sent the causal dependencies in `stamp`. If an instance's operations are too
+    /// late, this stops waiting for them, and all links ignore dependencies on that instance for a while.
     pub(crate) async fn wait_for(&mut self, mut stamp: Stamp, metrics: &Metrics) {
         metrics.worker_cause_waits.inc();
         let (mut length, mut tick) = (Duration::ZERO, pin!(next_tick(TICK)));

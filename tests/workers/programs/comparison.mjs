@@ -39,8 +39,8 @@ export class Comparison {
   }
 
   /**
-   * What has been compared so far. The events are those that the users of the stock servers have received. `closed` counts
-   * the users that only an outage has disconnected, and `delays` are those of `Outage`.
+   * What has been compared so far. `events` counts those that users of the stock servers have received. `closed` counts
+   * users who were disconnected by an outage but not by their program. `delays` collects `Outage.delays`.
    */
   get totals() {
     return { ...this.#totals };
@@ -66,7 +66,8 @@ export class Comparison {
 
   /** Returns the description of a difference, or an empty string. @param {Program} program @param {number} [lane] */
   async compare(program, lane) {
-    // A new process would get other keys, and a blocked one would hold up the users of other instances.
+    // Skip the mode `routed` for these steps: a replaced process would get other routing keys, and a blocked process
+    // would also delay users who are connected to other instances.
     const needsOwnNode = program.steps.some(({ step }) => step === "replace" || step === "cross");
     const modes = this.#deployments.map(({ name }) => name).filter((name) => name !== "routed" || !needsOwnNode);
     const [stock, ...others] = await Promise.all(modes.map((mode) => this.observe(mode, program, lane)));
@@ -75,8 +76,8 @@ export class Comparison {
   }
 
   /**
-   * Runs programs that consist of `turn` steps at the same time, during one fault. Returns the description of each
-   * wrong result.
+   * Runs all programs concurrently during one fault, and returns a description of each wrong result. The programs must
+   * consist of `turn` steps, which are single calls of the application.
    * @param {Program[]} programs @param {import("./outage.mjs").Fault} fault
    */
   async compareDuring(programs, fault) {

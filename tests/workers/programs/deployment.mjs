@@ -18,12 +18,13 @@ import { INSTANCES, namespaceIn, OUTAGE_LANES, STORED } from "./values.mjs";
 
 const cwd = fileURLToPath(new URL(".", import.meta.url));
 /**
- * A stall ends after this time, even if a call of the chain is waiting for the stalled instance. After a longer packet
- * loss, retransmissions can be further apart than a node waits for a missing earlier event.
+ * How long an instance is paused or loses packets during a `chain` step, even if a call is waiting for that instance.
+ * Packet loss is shorter, because QUIC's retransmissions would otherwise back off for longer than a node waits for a
+ * missing earlier event.
  */
 const STALL_MS = { pause: 400, loss: 150 };
 const NAMESPACES = Array.from({ length: OUTAGE_LANES }, (_, lane) => [namespaceIn(lane, "/"), namespaceIn(lane, "/other")]).join();
-/** The modes that are the mesh with other settings. */
+/** The environment variables of the modes that are variants of the mode `mesh`. */
 const VARIANTS = { routed: { STARLING_WORKERS__ROUTE_BY: "query:key" }, tcp: { STARLING_WORKERS__LINKS: "tcp" } };
 
 /** Resolves when a client has received a barrier, or is disconnected. @param {Socket} socket @param {number} number */
@@ -104,8 +105,8 @@ export class Deployment {
   }
 
   /**
-   * While one instance stalls, the other two make the calls alternately. Each call begins when both have the effects of
-   * the previous one. Returns the replies when all effects have reached every instance and these clients.
+   * Stalls the instance `stalled`, while the other two make the calls in `turns` alternately. Each call begins when
+   * both have applied the previous one. Returns the replies when all effects have reached every instance and `clients`.
    * @param {number} stalled @param {"pause" | "loss"} fault @param {[name: string, request: object][]} turns @param {Socket[]} clients
    */
   async chain(stalled, fault, turns, clients) {
@@ -124,8 +125,9 @@ export class Deployment {
   }
 
   /**
-   * Blocks an instance's process at the start of its request, until the next instance has completed another one.
-   * Returns both replies when their effects have reached every instance and these clients.
+   * Makes two requests race. The process of `slot` blocks at the start of the request `blocked`, until the next
+   * instance has completed the request `other`. Returns both replies when their effects have reached every instance and
+   * `clients`.
    * @param {number} slot @param {object} blocked @param {object} other @param {Socket[]} clients
    */
   async cross(slot, blocked, other, clients) {
@@ -133,8 +135,8 @@ export class Deployment {
     const reply = this.request(slot, "act", { ...blocked, gate }, clients);
     const [number, [sender, witness]] = [++this.#barriers, [1, 2].map((n) => this.#slots[(slot + n) % INSTANCES].control)];
     const barriers = [...clients, this.#slots[slot].control].map((socket) => passed(socket, number));
-    // A node still serves the clients of its blocked process, so the barrier's arrival there shows that it has applied
-    // the other request.
+    // The barrier is an event that follows the `other` request. On the mesh, a node still serves the clients of its
+    // blocked process, so the barrier's arrival at such a client shows that the node has applied that request.
     const arrival = this.mode === "mesh" ? barriers.at(-1) : passed(witness, number);
     let others;
     try {
@@ -144,7 +146,8 @@ export class Deployment {
       rmSync(gate, { recursive: true });
     }
     const [own] = await Promise.all([reply, ...barriers]);
-    // The blocked process may have replied before it read the other's changes.
+    // Wait for one more empty request, because the blocked process may have replied before it read the changes of
+    // `other`.
     await this.request(slot, "act", { ...blocked, operations: [] }, clients);
     return [...own, ...others];
   }

@@ -31,7 +31,8 @@ const roomOrUser = (unusual) => weighted([5, roomOf(unusual)], [1, userId]);
 /** @param {fc.Arbitrary<any>} room */
 const recipients = (room) => weighted([3, list(room, 1, 1)], [2, list(room, 0, 3)]);
 /**
- * A `turn` step: one call during an outage. The two running instances alternate, unless `shift` selects the other one.
+ * Generates a `turn` step, which is one call of the application during an outage. The two running instances make the
+ * calls alternately, and `shift: 1` gives a call to the other one.
  * @param {fc.Arbitrary<any>} operation
  */
 const turnOf = (operation, mayBeJob = false) => step("turn", { by: mayBeJob ? mostly("act", "job") : fc.constant("act"), shift: mostly(0, 1), operation });
@@ -131,7 +132,8 @@ function pythonVocabulary({ shared = [] }) {
 }
 
 /**
- * Another process's operation can overtake a stored event, so only the last call of a chain may emit one.
+ * Redirects emits away from the room with a history, except in the last call. A later operation of another process may
+ * overtake a stored event, which would make the result differ from that of stock servers.
  * @param {{ operations: Operation[] }[]} turns
  */
 function storingLast(turns) {
@@ -175,8 +177,8 @@ function programOf({ joinable, inHandler, alone, inJob, inChain, atBoot, atListe
 }
 
 /**
- * Programs of `turn` steps only: a few joins (invitations), and then removals with events between them. A join could
- * overtake an earlier event, so none follows one.
+ * Generates programs for outages: a few joins, and then leaves or disconnects with events between them. All joins come
+ * first, because a join may overtake an earlier event.
  * @param {string} language @returns {fc.Arbitrary<Program>}
  */
 export function outagePrograms(language) {

@@ -15,11 +15,14 @@ import { INSTANCES } from "./values.mjs";
  * @typedef {{ users: { rooms: string[], reason?: string, events: unknown[][] }[] }} Observation
  */
 
-/** A longer fault can end a link, and so the connections that it carries to another instance's process. */
+/**
+ * The longest fault that a worker's link to another node survives. When such a link ends, so do the client connections
+ * that it serves.
+ */
 const LINK_OUTLASTS_MS = 2500;
 /**
- * Whether the fault may make the node lose a job's events. The node then disconnects their recipients, including the
- * test's own client.
+ * Whether the fault may make a node lose the events of a job (an emitter without clients). The node then disconnects
+ * the recipients of those events, including the test's own client.
  * @param {Fault} fault
  */
 const outlastsJobs = ({ kind, ms }) => kind !== "split" || ms > 3000;
@@ -27,8 +30,8 @@ const outlastsJobs = ({ kind, ms }) => kind !== "split" || ms > 3000;
 /** One fault on one deployment. It begins when all programs are ready for it. */
 export class Outage {
   /**
-   * For each call by the instance that a `split` does not affect, the time until its effects have reached all
-   * instances.
+   * During a `split` between two instances: for each call by the third instance, the milliseconds until its effects
+   * have reached the faulty instance.
    * @type {number[]}
    */
   delays = [];
@@ -78,17 +81,20 @@ export function faultOf(stock, actual, mayBeLost) {
   const stateOf = (/** @type {typeof actual} */ { rooms, reason }) => JSON.stringify(reason ? "disconnected" : rooms);
   const lastChange = stock.findLastIndex((state, turn) => turn > 0 && stateOf(state) !== stateOf(stock[turn - 1]));
   if (read.some((turn) => !allowed.includes(turn)) || new Set(read).size < read.length) return `has read the turns [${read}], and may read [${allowed}]`;
-  // A late removal closes the connections that it would change.
+  // A node that receives a leave or disconnect too late closes the connections that it would change, so that is
+  // allowed.
   if (actual.reason) return lastChange > 0 || mayBeLost ? undefined : `is not concerned, and was disconnected: ${actual.reason}`;
   if (stateOf(actual) !== stateOf(last)) return `has the rooms ${stateOf(actual)} instead of ${stateOf(last)}`;
-  // A removal can overtake an earlier event of another instance.
+  // Only require the events after the user's last change, because a leave or disconnect can overtake an earlier event
+  // of another instance.
   const missed = allowed.filter((turn) => turn > lastChange && !read.includes(turn));
   return missed.length > 0 ? `has missed the turns [${missed}]` : undefined;
 }
 
 /**
- * Whether a user whose process is on another instance may be disconnected although its rooms stay the same: its link
- * can end, and a needless leave by its own process counts as a removal.
+ * Whether a user may be disconnected although its rooms stay the same, because its process runs on another instance
+ * than its connection. A long fault can end the link between the two. Also, a leave by the user's own process can close
+ * the connection if it arrives late, even if it changes no room.
  * @param {Program} program @param {Fault} fault @param {number} user @param {number} node the instance of its connection
  */
 export function mayLoseRemote({ users, steps }, fault, user, node) {

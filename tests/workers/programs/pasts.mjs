@@ -45,7 +45,10 @@ const programs = fc.record({
 /** @param {Emit} turn */
 const isReplayed = ({ event, to, how }) => event === "line" && to.length === 1 && (how === "plain" || how === "job");
 
-/** What a page may and must receive, given the events that the member has received in this order. */
+/**
+ * The oracle for one client that joins late (a page): what it may and must receive, given the events that a permanent
+ * member of the rooms has received.
+ */
 export class Past {
   #turns;
   #page;
@@ -57,13 +60,13 @@ export class Past {
     this.#own = member.filter((n) => turns[n].to.some((room) => page.rooms.includes(room)));
   }
 
-  /** The newest `score` of each room at the join. */
+  /** For each of the late client's rooms, the number of the last `score` event before its join. */
   get #newest() {
     const scores = this.#own.filter((n) => n < this.#page.joinedAfter && this.#turns[n].event === "score");
     return this.#page.rooms.map((room) => scores.findLast((n) => this.#turns[n].to.includes(room))).filter((n) => n !== undefined);
   }
 
-  /** Describes what the page has received wrongly, if anything. @returns {string | undefined} */
+  /** Describes what the late client has received wrongly, if anything. @returns {string | undefined} */
   wrong() {
     const [turns, { joinedAfter, turns: read }] = [this.#turns, this.#page];
     const values = this.#newest.filter((n) => turns[n].how !== "except");
@@ -72,14 +75,15 @@ export class Past {
     const scores = read.filter((n) => turns[n].event === "score");
     if (scores.length > 0 && scores.at(-1) !== Math.max(...scores)) return "ends at an older value";
     for (const room of this.#page.rooms) {
-      // A note from before a replay may precede it, and an event for two rooms stays behind the lines of only one.
+      // Check the order only where it is guaranteed. A live event can arrive before the replay of older ones, and an
+      // event for two rooms is ordered in only one of them.
       const lines = read.filter((n) => turns[n].to.join() === room && turns[n].event !== "score" && (isReplayed(turns[n]) || this.#followsLiveLine(n)));
       if (lines.some((n, at) => n <= lines[at - 1])) return `has the events of ${room} twice or in another order`;
     }
     return undefined;
   }
 
-  /** The events that the page should have received without a fault, but lacks. */
+  /** The events that the late client lacks, although it should receive them if there is no fault. */
   missing() {
     const [turns, { joinedAfter, turns: read, rooms }] = [this.#turns, this.#page];
     const live = this.#own.filter((n) => n >= joinedAfter);
@@ -95,11 +99,14 @@ export class Past {
   }
 }
 
-/** One program in its lane. It has rooms of its own, because the lane's earlier programs have left stored events in theirs. */
+/**
+ * One run of a program. Its rooms have a unique prefix, because earlier programs in the same namespace have left stored
+ * events.
+ */
 class Run {
   /** @type {Emit[]} */
   #turns = [];
-  /** @type {Page[]} one on each instance that runs */
+  /** @type {Page[]} the clients that are in all rooms from the start, one on each running instance */
   #members = [];
   /** @type {Page[]} */
   #pages = [];
@@ -164,9 +171,12 @@ class Run {
   }
 }
 
-/** Three instances with both flags, and the programs that share them. */
+/** Three instances with `--replay` and `--retain`, which run the generated programs. */
 export class Pasts {
-  /** `whole` counts the late pages that have received everything. */
+  /**
+   * `pages` counts the clients that have joined late, and `whole` those of them that have received every expected
+   * event.
+   */
   totals = { programs: 0, pages: 0, whole: 0 };
   #deployment;
   #language;
@@ -187,7 +197,7 @@ export class Pasts {
   }
 
   /**
-   * Throws if a page gets a wrong history. The programs are divided among the faults.
+   * Throws if a client that joins late gets a wrong history. The programs are divided among the faults.
    * @param {{ seed: number, count: number, faults: (Fault | undefined)[] }} search
    */
   async search({ seed, count, faults }) {

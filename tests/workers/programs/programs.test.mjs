@@ -25,7 +25,7 @@ const newInstance = (join, ...queries) => ({
   steps: [{ step: "replace", instance: 2, atBoot: [emit("a"), join, emit("b")], atListening: [emit(STORED), emit(), ...queries], stream: ["a", STORED] }],
 });
 
-/** Each call follows the effects of the previous one, while the instance of user 0 is paused. */
+/** A program in which each call depends on the previous one, while the instance of user 0 is paused. */
 function chain(join, leave) {
   const numbered = (room, n) => ({ ...emit(room), args: [n] });
   const calls = [numbered("a", 0), join, numbered("b", 2), numbered("a", 3), numbered("b", 4), leave, numbered("b", 6), numbered(STORED, 7)];
@@ -33,7 +33,10 @@ function chain(join, leave) {
   return { users: [at(2, "a", STORED), at(0, "a"), at(1, "a")], steps: [{ step: "chain", instance: 2, fault: "pause", turns }] };
 }
 
-/** A call changes the rooms of users that the previous call has disconnected. They may be on any shard. */
+/**
+ * A program in which a call changes the rooms of users that the previous call has disconnected. The users may be on any
+ * shard.
+ */
 function changeAfterDisconnect(disconnect, change) {
   const turns = [[emit("a")], disconnect, change].map((operations) => ({ by: "act", operations }));
   return { users: [at(0, "a", "b"), at(1), at(2, "a", "b"), at(0, "a", "b")], steps: [{ step: "chain", instance: 2, fault: "pause", turns }] };
@@ -150,7 +153,7 @@ for (const language of LANGUAGES) {
       await comparison.searchOutages({ seed: 1, count: 60, faults });
     });
 
-    test("a late join does not undo the removal that has followed it", async () => {
+    test("a late join does not undo the bulk leave that has followed it", async () => {
       const calls = language === "node" ? [bulk("socketsJoin", id(0), "a"), bulk("socketsLeave", "a", "a")] : [{ op: "enter_room", sid: id(0), room: "a" }, { op: "close_room", room: "a" }];
       const steps = (shift) => [...calls, emit("a")].map((operation) => ({ step: "turn", by: "act", shift, operation }));
       const programs = [0, 1].map((shift) => ({ users: [at(1, "a")], steps: steps(shift) }));
@@ -163,14 +166,14 @@ for (const language of LANGUAGES) {
     /** Call `n` of a program, made by the instance whose index is `distance` after the faulty one's. */
     const turn = (n, distance, operation) => ({ step: "turn", by: "act", shift: (n + distance + 1) % 2, operation });
 
-    test("while a stored event waits for a paused instance, a needless leave disconnects nobody and a join stays before its removal", async () => {
+    test("while a stored event waits for a paused instance, a leave that changes nothing disconnects no user, and a join precedes the bulk leave that follows it", async () => {
       const needless = { users: [at(0, "a", STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "leave", "b"), turn(2, 2, emit("a"))] };
       const joining = { users: [at(0, STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "join", "a"), turn(2, 2, closeRoom("a")), turn(3, 2, emit("a"))] };
       // Each program has its own namespace, so for some of them the paused instance owns the stored room.
       assert.deepEqual(await comparison.compareDuring(Array(5).fill([needless, joining]).flat(), { kind: "pause", instance: 2, ms: 4000 }), []);
     });
 
-    test("a removal follows a join that the user's process has sent across a cut", async () => {
+    test("a bulk leave takes effect after a join that the user's process has sent during a partition", async () => {
       // With `route_by`, user 1 connects to instance 1.
       const program = { users: [at(2), at(0)], steps: [own(1, "join", "a"), turn(1, 1, closeRoom("a")), turn(2, 1, emit("a"))] };
       assert.deepEqual(await comparison.compareDuring([program], { kind: "cut", instance: 1, ms: 1200 }), []);
@@ -189,13 +192,13 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await comparison.compareDuring(Array(6).fill(program), { kind: "split", instance: 1, ms: 3000 }), []);
     });
 
-    test("a late removal also covers a user whose bulk join waits behind a stored event", async () => {
+    test("a late bulk leave also covers a user whose bulk join waits behind a stored event", async () => {
       const join = language === "node" ? bulk("socketsJoin", id(0), "b") : { op: "enter_room", sid: id(0), room: "b" };
       const program = { users: [at(2, STORED)], steps: [turn(0, 2, emit(STORED)), turn(1, 2, join), turn(2, 1, closeRoom("b")), turn(3, 2, emit("b"))] };
       assert.deepEqual(await comparison.compareDuring(Array(12).fill(program), { kind: "split", instance: 2, ms: 3000 }), []);
     });
 
-    test("a stored event does not overtake a removal that no peer can list", async () => {
+    test("a stored event does not overtake a bulk leave while no peer is reachable", async () => {
       const program = { users: [at(0, STORED)], steps: [turn(0, 1, closeRoom(STORED)), turn(1, 1, emit(STORED))] };
       assert.deepEqual(await comparison.compareDuring(Array(10).fill(program), { kind: "split", instance: 0, cutAfterMs: 600, ms: 8000 }), []);
     });

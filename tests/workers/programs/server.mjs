@@ -30,7 +30,10 @@ function revive(value) {
 /** @param {Iterable<unknown>} rooms */
 const labels = (rooms) => [...new Set(Array.from(rooms, (room) => JSON.stringify(room) ?? "undefined"))];
 
-/** Keeps the process from reading any input until the folder is gone. @param {string} gate */
+/**
+ * Blocks the event loop, so that the process reads no input, until the test deletes the folder `gate`.
+ * @param {string} gate
+ */
 function block(gate) {
   writeFileSync(`${gate}/blocked`, "");
   while (existsSync(gate)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);

@@ -84,12 +84,12 @@ async def barrier(sender: Any, number: int, namespace: str = "/") -> None:
 
 
 def label(room: object) -> str:
-    """Equal values have one label, because a table keeps whichever came first."""
+    """A room's name as JSON. 7 and 7.0 get the same label, because a dict keeps whichever key came first."""
     return json.dumps(float(room) if isinstance(room, int) else room)
 
 
 def block(gate: Path) -> None:
-    """Keeps the process from reading any input until the folder is gone."""
+    """Blocks the process, so that it reads no input, until the test deletes the folder `gate`."""
     (gate / "blocked").touch()
     while gate.exists():
         time.sleep(0.005)

@@ -14,7 +14,10 @@ import * as fc from "fast-check";
 
 export const USERS = 4;
 export const INSTANCES = 3;
-/** The programs that run at the same time, and those that can share an outage. Each has two namespaces of its own. */
+/**
+ * How many programs run at the same time: `LANES` normally, and `OUTAGE_LANES` during one outage. Each has two
+ * namespaces of its own.
+ */
 export const LANES = 10;
 export const OUTAGE_LANES = 50;
 /** On the mesh, this room has a history. */

@@ -88,7 +88,7 @@ test("a process has one socket, writes each broadcast once, and pings only its o
   assert.deepEqual([acks.value, ids.value], [[0, 1, 2, 3], ["peer1", "peer2", "peer3"]]);
 });
 
-test("a node that the mesh does not reach gets a socket until the mesh returns", async (t) => {
+test("a node that QUIC does not reach gets a TCP link until QUIC works again", async (t) => {
   const { io, far, counts, sockets, warnings } = await meshCluster(t, 3, { hasUdp: false });
   io.emit("event");
   await advance(5000);
@@ -101,7 +101,7 @@ test("a node that the mesh does not reach gets a socket until the mesh returns",
   assert.deepEqual(calls, [{ value: [0, 1, 2] }, { value: ["peer1", "peer2"] }]);
 });
 
-test("a socket with clients stays when the mesh returns", async (t) => {
+test("a TCP link with clients stays open when QUIC works again", async (t) => {
   const { io, far, counts, sockets } = await meshCluster(t, 3, { hasUdp: false });
   await connectClients(io, far, 1);
   far.hasUdp = true;
@@ -109,7 +109,7 @@ test("a socket with clients stays when the mesh returns", async (t) => {
   assert.deepEqual([sockets(), counts(KIND.hello), io.sockets.sockets.size], [[1, 0, 1], [1, 1, 1], 1]);
 });
 
-test("a socket stays while it may bring a response", async (t) => {
+test("a TCP link does not switch back to QUIC while a response is pending", async (t) => {
   const { io, far, sockets } = await meshCluster(t, 3, { hasUdp: false });
   const [handle, unanswered] = [far.handle.bind(far), []];
   far.handle = (link, body) => (body[0] === KIND.broadcastAck ? unanswered.push([link, body]) : handle(link, body));
@@ -122,7 +122,7 @@ test("a socket stays while it may bring a response", async (t) => {
   assert.deepEqual([sockets(), acks.value], [[1, 0, 0], [0, 1, 2]]);
 });
 
-test("a socket stays until its node has confirmed the events that the backlog has dropped", async (t) => {
+test("a TCP link does not switch back to QUIC until its node has confirmed the events that cannot be resent", async (t) => {
   const { io, far, counts, sockets } = await meshCluster(t, 3, { hasUdp: false }, { maxBufferSize: 1 << 20 });
   far.hasUdp = true;
   far.onDial = () => {
@@ -134,7 +134,7 @@ test("a socket stays until its node has confirmed the events that the backlog ha
   assert.deepEqual([sockets(), counts(KIND.broadcast), lost], [[1, 0, 0], [8, 8, 8], [0, 0]]);
 });
 
-test("each return that does not last doubles the wait for the next", async (t) => {
+test("each switch back to QUIC that soon fails doubles the delay before the next", async (t) => {
   const { far, sockets } = await meshCluster(t);
   const seconds = [];
   for (let round = 0; round < 4; round++) {

@@ -177,7 +177,7 @@ def test_input_causes_no_search_for_nodes(mock, monkeypatch):
     assert mock.worker.new_links() == []
 
 
-def test_a_node_that_the_mesh_does_not_reach_gets_a_socket_until_the_mesh_returns(mock, caplog):
+def test_a_node_that_quic_does_not_reach_gets_a_tcp_link_until_quic_works_again(mock, caplog):
     mock.no_udp.add(3)
     mock.run().server.emit("event")
     assert mock.run(ticks=20).transports() == ([1, 3], [2])
@@ -188,14 +188,14 @@ def test_a_node_that_the_mesh_does_not_reach_gets_a_socket_until_the_mesh_return
     assert caplog.text == ""
 
 
-def test_a_socket_with_clients_stays_when_the_mesh_returns(mock):
+def test_a_tcp_link_with_clients_stays_open_when_quic_works_again(mock):
     mock.no_udp.add(3)
     mock.run().no_udp.clear()
     mock.worker.receive(mock.sockets[3], OPENING)
     assert mock.run(ticks=20).transports() == ([1, 3], [2])
 
 
-def test_a_socket_stays_while_it_may_bring_an_ack(mock):
+def test_a_tcp_link_does_not_switch_back_to_quic_while_an_ack_is_pending(mock):
     mock.no_udp.add(3)
     mock.run().no_udp.clear()
     requests = mock.worker._links.requests
@@ -205,7 +205,7 @@ def test_a_socket_stays_while_it_may_bring_an_ack(mock):
     assert mock.run(ticks=2).transports() == ([1], [2, 3])
 
 
-def test_a_socket_stays_until_its_node_has_confirmed_the_events_that_the_backlog_has_dropped(mock):
+def test_a_tcp_link_does_not_switch_back_to_quic_until_its_node_has_confirmed_the_events_that_cannot_be_resent(mock):
     mock.no_udp.add(3)
     mock.run().no_udp.clear()
     mock.run(ticks=4)  # The next tick would dial.
@@ -215,7 +215,7 @@ def test_a_socket_stays_until_its_node_has_confirmed_the_events_that_the_backlog
     assert [Reader(body[1:]).document()["backlog"]["lost"] for body in mock.received[3] if body[0] == HELLO] == [0, 0]
 
 
-def test_each_return_that_does_not_last_doubles_the_wait_for_the_next(mock):
+def test_each_switch_back_to_quic_that_soon_fails_doubles_the_delay_before_the_next(mock):
     seconds = []
     for _ in range(4):
         mock.run().set_silent(3, True)

@@ -5,8 +5,8 @@ use crate::lanes::{Lane, Stage};
 /// The names of the groups. The workflows run them on separate machines.
 pub(crate) const GROUPS: [&str; 8] = ["compat", "long", "machines", "stock", "upgrade", "apps", "model", "plant"];
 
-/// The order of the groups on one machine. The first two have time limits and mostly wait, so the release for `upgrade`
-/// is built meanwhile. `upgrade` has time limits too, which `apps` would break by overloading the machine. `model`
+/// The order of the groups of checks on one machine. `long` and `machines` mostly wait, so the release that `upgrade`
+/// needs is built meanwhile. `apps` runs after `upgrade`, because its load would make `upgrade` time out. `model`
 /// searches for a fixed time.
 pub(super) const STAGES: [Stage; 3] = [
     &[Lane::Normal(&["long"]), Lane::Normal(&["machines"])],
@@ -14,13 +14,14 @@ pub(super) const STAGES: [Stage; 3] = [
     &[Lane::Normal(&["apps", "model"])],
 ];
 
-/// The groups that mostly compile. They use the CPU time that the stages leave.
+/// The groups of checks that mostly compile. They run beside `STAGES` at the lowest priority.
 pub(super) const BACKGROUND: Stage = &[Lane::Background(&["compat", "plant"])];
 
 /// Whether the longest checks run in full.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
-    /// Upgrades with less load, fewer programs, and the bugs and the model if their files have changed.
+    /// A shorter run: upgrade tests with less load, and fewer generated programs. Injected bugs and the model are
+    /// checked only if their files have changed.
     Selection,
     All,
 }

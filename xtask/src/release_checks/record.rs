@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The passed checks of one state of a working tree. Each is a file with its times.
+/// The checks that have passed on one state of the working tree. Each has a file in `folder` with its running times.
 pub(super) struct Record {
     root: PathBuf,
     tree: String,
@@ -15,7 +15,8 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Opens the record of the repository at `root` as it is now. `records` holds those of all its states.
+    /// Opens the record of passed checks for the current files of the repository at `root`. The folder `records` holds
+    /// one record for each state of those files.
     pub(super) fn open(root: &Path, records: &Path) -> Result<Record> {
         let tree = hash_of_tree(root)?;
         let folder = records.join(&tree);
@@ -27,7 +28,7 @@ impl Record {
         &self.folder
     }
 
-    /// The times of a check that has passed.
+    /// The recorded running times of a check. `None` unless it has passed.
     pub(super) fn times_of(&self, check: &str) -> Option<String> {
         fs::read_to_string(self.folder.join(check)).ok().filter(|times| !times.is_empty())
     }

@@ -46,7 +46,8 @@ pub(super) fn worker_js(files: &Files) -> Result<Count> {
     run_node(with_browser(&mut worker_node(files, &install::worker_python()?)?, files)?)
 }
 
-/// Repeats the workers' quick tests on the newest Python, because that package uses private members of its runtime.
+/// Repeats the workers' quick tests on the newest Python, because the Python worker package uses private members of
+/// Python's runtime.
 pub(super) fn worker_newest() -> Result<Count> {
     let python = install::newest_python()?;
     let quick = |step| Files::of(step, &[Part::Quick], &[]);
@@ -91,7 +92,7 @@ fn run_pytest(files: &Files, python: &Path) -> Result<Count> {
 }
 
 fn worker_node(files: &Files, python: &Path) -> Result<Command> {
-    // The comparisons with stock servers take minutes.
+    // Use a long timeout, because the comparisons with stock servers take minutes.
     let mut node = node(files, &[TWO_FILES, "--test-timeout=900000"])?;
     node.current_dir(install::worker_js()?).env("WORKER_PYTHON", python);
     Ok(node)

@@ -15,7 +15,7 @@ pub(super) fn of(files: &[File]) -> Vec<File> {
     for file in files.iter().filter(|file| file.path.ends_with(".rs") && !file.path.contains("/tests/")) {
         let blank = file.text.bytes().map(|byte| if byte == b'\n' { byte } else { b' ' }).collect();
         let mut reduced = Reduced { file, code: blank, test_modules: &mut test_modules };
-        // The step `fmt` reports a file that is no Rust.
+        // Treat a file that does not parse as empty, because the `fmt` step reports it.
         reduced.copy(file.text.parse().unwrap_or_default());
         sources.push(File { path: file.path.clone(), text: String::from_utf8_lossy(&reduced.code).into_owned() });
     }
@@ -34,7 +34,7 @@ fn child(parent: &str, name: &str) -> String {
     format!("{}/{name}", folder.unwrap_or(parent))
 }
 
-/// A blank copy of a file, into which its production code is written.
+/// A copy of a source file that starts blank, and receives only the code that is neither a test nor a comment.
 struct Reduced<'a> {
     file: &'a File,
     code: Vec<u8>,
@@ -47,7 +47,7 @@ impl Reduced<'_> {
         while let Some(token) = tokens.next() {
             let rest = &self.file.text[token.span().byte_range().start..];
             match token {
-                // A doc comment arrives as an attribute.
+                // Skip doc comments, which the tokenizer yields as attributes.
                 _ if rest.starts_with("//") || rest.starts_with("/*") => {}
                 _ if TEST_ONLY.iter().any(|attribute| rest.starts_with(attribute)) => self.skip_item(&mut tokens),
                 TokenTree::Group(group) => {

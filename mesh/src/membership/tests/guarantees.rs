@@ -274,7 +274,7 @@ fn zones_reach_nodes_without_a_link_and_apply_only_while_every_member_has_one() 
 }
 
 #[test]
-fn a_node_without_news_has_no_gossip_timer() {
+fn a_node_without_membership_updates_has_no_gossip_timer() {
     let mut world = formed(3, 0, 1);
     world.pass(seconds(10));
     assert!(world.nodes.values().all(|node| node.membership.idle_gossip.is_some()));

@@ -200,7 +200,7 @@ fn a_slow_peer_delays_a_shutdown_by_at_most_three_seconds() {
 }
 
 #[test]
-fn a_new_link_waits_only_for_causes_that_follow_its_hello() {
+fn a_new_link_waits_only_for_dependencies_that_arise_after_its_hello() {
     let mut scene = Scene::prepared(|scene| scene.pass_cause(1)).admitting();
     scene.links.broadcast(EVERYONE, 0);
     assert_eq!((scene.waits(), scene.received()()), (0, 1));
@@ -210,7 +210,7 @@ fn a_new_link_waits_only_for_causes_that_follow_its_hello() {
 }
 
 #[test]
-fn a_stamp_counts_only_after_the_resend_has_ended() {
+fn a_link_ignores_causal_dependencies_until_its_resend_has_ended() {
     let mut hello = hello();
     hello["position"] = 2.into();
     hello["backlog"] = json!({"after": 0, "lost": 0});
@@ -237,7 +237,7 @@ fn a_stamp_counts_only_after_the_resend_has_ended() {
 }
 
 #[test]
-fn a_batch_that_is_sent_again_gets_no_new_stamp() {
+fn a_resent_emitter_batch_gets_no_new_causal_dependencies() {
     let mut scene = Scene::new().admitting();
     scene.pass_cause(1);
     scene.submit(1, Some(Place { feed: u64::from_be_bytes(*b"deadfeed"), after: 0, after_us: 0 }));
@@ -247,7 +247,7 @@ fn a_batch_that_is_sent_again_gets_no_new_stamp() {
 }
 
 #[test]
-fn a_message_for_another_worker_waits_for_its_causes() {
+fn a_message_for_another_worker_waits_for_its_causal_dependencies() {
     let mut scene = Scene::new().admitting();
     scene.pass_cause(1);
     scene.links.send(CARRIED, &Frame::new(frames::RELAY).str("worker02").bytes(b"message"));

@@ -184,8 +184,8 @@ fn load_tombstones(store: &Store) -> Tombstones {
     }
 }
 
-/// Builds the registry of worker links, and loads since when each event name has been in `replay.retain`. If an earlier
-/// start left a store that this node does not use, the retained events in that store are marked as stale.
+/// Builds the registry of worker links, and loads the time at which each event name was added to `replay.retain`. If an
+/// earlier start left a store that this node does not use, marks the retained events in that store as stale.
 fn registry(config: &NodeConfig, shards: usize) -> Registry {
     let link_shards = if config.packs_shards() { 1 } else { shards };
     let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };

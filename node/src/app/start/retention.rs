@@ -15,8 +15,8 @@ use crate::{
 
 /// The source of the rooms' limits.
 pub(super) enum StoreRetention {
-    /// The rules for use during startup: the store opens before the node's state exists, and may have to free space at
-    /// once. The duration is the result of [`claimed_ttl`].
+    /// The retention rules during startup. They are needed because the store opens before the node's state exists, and
+    /// may have to free space at once. The duration is the result of [`claimed_ttl`].
     Starting(Box<Policy>, Duration),
     Running(SharedSettings, Arc<Tombstones>),
 }
@@ -60,8 +60,8 @@ impl Retention for StoreRetention {
 }
 
 /// How long events must be kept in the store folder that `starling start` has chosen; zero without such a folder or
-/// without history. A shorter `ttl` than the previous start's applies only once the application's port shows that it is
-/// the same service.
+/// without history. The folder may hold another service's events, so a shorter `ttl` than the previous start's applies
+/// only after the application's port has shown that it is the same service.
 pub(super) fn claimed_ttl(config: &NodeConfig) -> Duration {
     config.private_store().filter(|_| config.has_history()).map_or(Duration::ZERO, Claim::ttl)
 }

@@ -21,7 +21,8 @@ pub(super) struct Stamper {
     /// The position that a `POSITION` frame has announced for the worker's next operation, which may arrive with a
     /// later read.
     next: Option<u64>,
-    /// The position of the last operation for all peers in the current read from the worker's link.
+    /// The position (sequence number) of the last operation in the current read from the worker's link, counting only
+    /// operations that go to all peers.
     last: Option<u64>,
 }
 

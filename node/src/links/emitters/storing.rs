@@ -41,8 +41,8 @@ pub(super) fn stored<'a>(context: &Context, command: &'a Command) -> Option<&'a 
     (has_history || replayed::is_stored(context, broadcast)).then_some(broadcast)
 }
 
-/// The broadcast of a command, if its event is in `replay.retain` and [`stored`] does not return it. It still replaces
-/// or deletes the retained event of its rooms.
+/// The broadcast of a command, if its event is in `replay.retain` but it is not stored as a message (see [`stored`]).
+/// Such a broadcast still replaces or deletes the retained event of its rooms.
 pub(super) fn retained<'a>(context: &Context, command: &'a Command) -> Option<&'a Broadcast> {
     let Command::Broadcast(broadcast) = command else { return None };
     retained::index_of(&context.settings().config.replay, broadcast.packet.frames())?;

@@ -59,8 +59,8 @@ pub(super) struct Header {
 pub(super) struct Origin {
     pub(super) node: u16,
     pub(super) stamp: Stamp,
-    /// The last bulk join, leave or disconnect of each other worker and emitter feed. A node of release 0.7.0 lists
-    /// none.
+    /// The position of the last bulk join, leave or disconnect of each other worker and emitter feed. The batch must
+    /// wait for those. A node of release 0.7.0 lists none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) removals: Stamp,
 }

@@ -115,8 +115,8 @@ impl<G: Host> Executor<'_, G> {
                 Restorer::new(self.gateway, self.now).handle_verified(&SocketRef { key, namespace, socket }, user);
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
-            // Start no replay if the worker has yet to read a `JOINED` or `LEFT` for this room, because that frame
-            // overrides the announced join.
+            // The worker has announced a join that needs a replay of old events. Ignore it if the worker has yet to
+            // read this node's `JOINED` or `LEFT` frame for the room, because that frame overrides the join.
             Action::AwaitReplay { room, .. }
                 if self.gateway.workers().connections.unseen().at_worker(key, &room).is_some() => {}
             Action::AwaitReplay { room, early, handler_age } => {

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 const BUDGET: Duration = Duration::from_millis(250);
-/// While the instance delays no link, its budget refills at 1/N of the elapsed time.
+/// While no link waits for the instance's operations, its time budget refills by the elapsed time divided by this.
 const REFILL_DIVISOR: u32 = 10;
 const EXEMPT_FOR: Duration = Duration::from_secs(10);
 
@@ -28,7 +28,8 @@ impl Allowance {
         self.spent >= BUDGET
     }
 
-    /// Exempts the instance from causal order for a while. Returns false if it was exempt already.
+    /// Stops all links from waiting for this instance's operations for `EXEMPT_FOR`. Returns false, and changes
+    /// nothing, if such a period is already running.
     pub(super) fn exempt(&mut self, now: Instant) -> bool {
         let is_new = !self.is_exempt(now);
         if is_new {

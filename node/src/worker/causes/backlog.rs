@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-/// The shortest time without input on any link that counts as a stall.
+/// If the links of other instances have had no input for this long, this node assumes that it may have stalled.
 const STALL_MIN: Duration = Duration::from_millis(20);
 const PRECEDENCE: Duration = Duration::from_millis(50);
 /// The links of other instances count as having processed their backlog once none has been busy for this long.

@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 use super::{Cause, ChangedRooms, Stamp};
 use crate::worker::command::Bulk;
 
-/// How long the last bulk operation of a worker or emitter feed stays a causal dependency of new operations. Peers keep
-/// the operations of a worker that has ended for equally long.
+/// How long a worker's or emitter's last bulk join, leave or disconnect is listed as a causal dependency of new
+/// operations. This equals the time for which peers keep the operations of a worker that has ended.
 const NAMED_FOR: Duration = Duration::from_secs(600);
 const SENDERS_MAX: usize = 1_024;
 /// The most bytes of timed-out bulk operations that are remembered for one worker or emitter feed.
@@ -48,8 +48,8 @@ impl Latest {
     }
 }
 
-/// Requests and results of checks with the peers for bulk joins, leaves and disconnects that this node lacks. A shard
-/// needs one before it delivers a stored message that has arrived without its causal dependencies.
+/// Coordinates the checks in which this node queries its peers for bulk joins, leaves and disconnects that it has
+/// missed. A shard requests one before it delivers a stored message whose causal dependencies are unknown.
 #[derive(Debug, Default)]
 pub(crate) struct Check {
     wanted: Notify,
@@ -88,11 +88,11 @@ impl Check {
 /// Tracks which bulk joins, leaves and disconnects of one worker or emitter feed have taken effect on this node.
 #[derive(Debug, Default)]
 pub(super) struct BulkProgress {
-    /// No link waits for the bulk operations up to this position. After a timeout, the sockets that they would change
-    /// have been closed instead.
+    /// The position up to which links no longer wait for this worker's or emitter's bulk operations. If the wait has
+    /// timed out, the node has closed the sockets that those operations would change.
     settled: u64,
-    /// The bulk operations that some shard may not have applied yet, with their positions, oldest first. The link's
-    /// budgets bound their number.
+    /// The bulk operations that some shard may not have applied yet, with their positions, oldest first. The list is
+    /// bounded, because a link limits how many operations it has in progress.
     unapplied: VecDeque<(u64, Weak<Bulk>)>,
     /// The bulk operations that have timed out and that some shard has still not applied, oldest first.
     overtaken: Vec<Overtaken>,
@@ -102,7 +102,8 @@ pub(super) struct BulkProgress {
 #[derive(Debug)]
 struct Overtaken {
     copy: Arc<Bulk>,
-    /// The operation as its own link has brought it. The shards keep it alive until all of them have applied it.
+    /// A weak reference to the operation, once it has arrived on its worker's or emitter's link. The reference dies
+    /// when all shards have applied the operation.
     arrived: Weak<Bulk>,
 }
 
@@ -140,8 +141,8 @@ impl BulkProgress {
         fits
     }
 
-    /// The timed-out bulk operations that name a room whose members a later one has changed. `passed` is the last
-    /// position sent to the shards.
+    /// The timed-out bulk operations that name one of the rooms in `later`, whose members a later operation has
+    /// changed. `passed` is the position of the last operation that was sent to the shards.
     pub(super) fn affected_by(&mut self, later: ChangedRooms<'_>, passed: u64) -> Vec<Arc<Bulk>> {
         self.forget_overtaken(passed);
         let depends = |bulk: &&Arc<Bulk>| {

@@ -39,19 +39,20 @@ struct Seen {
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// The node that this worker or emitter feed belongs to, which selects its time budget. All entries with `None`
-    /// share one budget.
+    /// The node that this worker or emitter feed belongs to. Waits for its late operations count against that node's
+    /// time budget. All entries with `None` share one budget.
     node: Option<NodeId>,
     links: usize,
     has_linked: bool,
     is_busy: bool,
     seen: Option<Seen>,
-    /// The position of the last operation that the shards have been sent.
+    /// The position (sequence number) of the last operation that this node has sent to its shards.
     passed: u64,
-    /// The position of an operation that a link did not wait for, because this entry's instance was exempt from causal
-    /// order. No link waits for this entry again until that operation has arrived.
+    /// The position of a missing operation that a link did not wait for, because its instance had been late for too
+    /// long. No link waits for this worker or emitter feed again until that operation has arrived.
     owed: u64,
-    /// When this entry's link last ended, or another link last depended on the entry. Unused entries expire from then.
+    /// When the link of this worker or emitter feed last ended, or another link last listed it as a causal dependency.
+    /// An entry without a link is removed `FORGET_AFTER` later.
     used_at: Option<Instant>,
     /// When this entry's link last began or finished processing input.
     active_at: Option<Instant>,
@@ -182,8 +183,8 @@ impl Table {
 
 /// Decides which missing causal dependencies a link must wait for.
 impl Table {
-    /// Keeps in `stamp` only the causal dependencies that a link must wait for. Returns how many others are missing
-    /// too, but are not waited for.
+    /// Keeps in `stamp` only the causal dependencies that a link must wait for. Returns the number of dependencies that
+    /// it has removed although their operations have not arrived.
     pub(super) fn retain_missing(&mut self, stamp: &mut Stamp, now: Instant) -> u64 {
         let mut skipped = 0;
         stamp.retain(|&(source, position)| {
@@ -219,8 +220,8 @@ impl Table {
         Some(self.senders.get(&source)?.advanced.clone().notified_owned())
     }
 
-    /// The workers and emitter feeds in `stamp` whose links have no input to process. Their operations are late through
-    /// no fault of this node.
+    /// The workers and emitter feeds in the dependency list `stamp` whose links have no input to process. Their
+    /// operations have not reached this node, so the delay is not this node's fault.
     pub(super) fn late_senders(&self, stamp: &Stamp) -> Vec<u64> {
         let is_late = |source: &u64| self.senders.get(source).is_some_and(|sender| !sender.is_busy);
         stamp.iter().map(|(source, _)| *source).filter(is_late).collect()
@@ -232,7 +233,8 @@ impl Table {
         self.allowance_of(source).charge(since, now)
     }
 
-    /// Exempts the instance of `source` from causal order for a while. Returns false if it was exempt already.
+    /// Stops all links, for a while, from waiting for the instance of the worker or emitter feed `source`. Returns
+    /// false if they had stopped already.
     pub(super) fn exempt(&mut self, source: u64, now: Instant) -> bool {
         self.allowance_of(source).exempt(now)
     }

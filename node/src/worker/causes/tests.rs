@@ -91,7 +91,7 @@ fn a_late_instance_is_exempt_for_ten_seconds_and_until_it_has_delivered() {
 }
 
 #[test]
-fn overlapping_waits_are_charged_once_and_a_tenth_of_idle_time_refills_the_allowance() {
+fn overlapping_waits_count_once_and_a_tenth_of_idle_time_refills_the_time_budget() {
     let (mut allowance, start) = (allowance::Allowance::default(), clock::now());
     let at = |ms| start + Duration::from_millis(ms);
     let mut charge = |ms: u64| allowance.charge(at(ms), at(ms + 10));
@@ -158,7 +158,7 @@ fn a_worker_yields_to_the_backlog_of_a_stall_but_not_to_steady_traffic() {
 }
 
 #[test]
-fn overtaken_removals_are_kept_up_to_a_bound_and_until_they_are_applied() {
+fn timed_out_bulk_operations_are_kept_up_to_a_size_limit_and_until_they_are_applied() {
     let (scene, room) = (Scene::new(), ByteString::from("r".repeat(300 << 10)));
     let leave = |position| {
         let action = BulkAction::Membership(Change::Leave(vec![room.clone()]));

@@ -26,9 +26,9 @@ use crate::{
     },
 };
 
-/// Whether a room's next stored message must wait until this node has checked with its peers for missed bulk joins,
-/// leaves and disconnects. That is needed for a worker's message that arrives only from the room's owner, because only
-/// the worker's link carries causal dependencies.
+/// Whether a room's next stored message must wait while this node queries its peers for bulk joins, leaves and
+/// disconnects that it has missed. A worker's message needs that check if it has arrived from the room's owner but not
+/// on the worker's link, because only the link lists causal dependencies.
 ///
 /// If the check is inconclusive, or the queue is too full to wait for it, this closes the members' connections instead.
 pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instant) -> bool {
@@ -48,8 +48,8 @@ pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instan
 /// Closes the connections that the overdue bulk joins, leaves and disconnects of the worker or emitter feed `source`
 /// would change. If `removals` is `None`, those are unknown, and all of the workers' connections here are closed.
 ///
-/// Testing each operation against the sockets' present rooms is enough, because the first one that changes a socket
-/// would see exactly those rooms.
+/// It is enough to test each operation against the sockets' present rooms, because a socket has exactly those rooms
+/// until the first operation that changes it.
 pub(crate) fn handle_overdue(gateway: &mut impl Host, source: u64, removals: Option<&[Arc<Bulk>]>, now: Instant) {
     let links = gateway.env().context.workers.links();
     let sender = links.iter().find(|link| link.hello().source() == source).map(|link| link.id());
@@ -63,14 +63,14 @@ pub(crate) fn handle_overdue(gateway: &mut impl Host, source: u64, removals: Opt
     close(gateway, concerned, now);
 }
 
-/// Call it after a bulk operation of `sender`. If that has changed a room which an overdue bulk operation of another
-/// worker or emitter names, this closes the connections that the overdue one would now change.
+/// Closes the connections that another worker's or emitter's overdue bulk operation would now change, because `bulk`
+/// has changed the members of a room that the overdue operation names. Call it after applying `bulk`.
 pub(crate) fn close_after_bulk(gateway: &mut impl Host, sender: &Link, bulk: &Bulk, now: Instant) {
     close_overtaken(gateway, sender, ChangedRooms::from(bulk), |_| true, now);
 }
 
-/// Call it after a worker's own socket has left rooms. If another worker's bulk join of such a room is overdue, this
-/// closes the connections that it would now add, because it would undo the leave.
+/// Closes the connections that another worker's overdue bulk join would add to one of the rooms in `left`, because that
+/// join would undo the leave. Call it after a worker has removed one of its own sockets from those rooms.
 pub(crate) fn close_after_leave(gateway: &mut impl Host, sender: &Link, left: ChangedRooms<'_>, now: Instant) {
     let would_undo = |bulk: &Bulk| matches!(&bulk.action, BulkAction::Membership(Change::Join(rooms)) if rooms.iter().any(|it| left.rooms.contains(it)));
     close_overtaken(gateway, sender, left, would_undo, now);
@@ -93,8 +93,9 @@ fn close_overtaken(
     }
 }
 
-/// Call it before a bulk operation of `sender`. If that is a leave which arrives after its timeout, this closes the
-/// connections that it would change. They have joined since the timeout, and the leave would undo that unnoticed.
+/// If `bulk` is a bulk leave that arrives after this node has stopped waiting for it, closes the connections that it
+/// would change. They have joined the room since, and the older leave would silently undo that. Call it before applying
+/// `bulk`.
 pub(crate) fn close_before_late_leave(gateway: &mut impl Host, sender: &Link, bulk: &Bulk, now: Instant) {
     let (context, is_leave) = (&gateway.env().context, matches!(bulk.action, BulkAction::Membership(Change::Leave(_))));
     if is_leave && context.workers.causes().is_overtaken((sender.hello().source(), bulk.position)) {
@@ -103,9 +104,9 @@ pub(crate) fn close_before_late_leave(gateway: &mut impl Host, sender: &Link, bu
     }
 }
 
-/// Closes the connections whose join is still queued on another worker's link, if this bulk leave or disconnect would
-/// have undone that join, or selected the socket because of it. `selected` has the connections that the operation
-/// selects without the queued joins.
+/// Closes the connections for which this bulk leave or disconnect has overtaken a join that is still queued on another
+/// worker's link. A join matters if the operation targets the joined room, or removes the socket from it. `selected`
+/// has the connections that the operation selects without the queued joins.
 pub(crate) fn close_joining(gateway: &mut impl Host, sender: LinkId, bulk: &Bulk, selected: &Keys, now: Instant) {
     let Bulk { target, action, .. } = bulk;
     if target.local || matches!(action, BulkAction::Membership(Change::Join(_))) {
@@ -135,8 +136,8 @@ fn changed_by(gateway: &impl Host, sender: Option<LinkId>, bulk: &Bulk) -> Keys 
     keys
 }
 
-/// The connections of the sockets that still await their worker's `ADMIT`, although one of these bulk operations
-/// already announces a change to them by socket id.
+/// The connections with a socket that its worker has not accepted yet (`ADMIT`), although one of these bulk operations
+/// already announces that the worker has changed that socket.
 fn unadmitted(gateway: &impl Host, removals: &[Arc<Bulk>]) -> Vec<ConnKey> {
     let ids = HashSet::from_iter(removals.iter().filter(|bulk| bulk.is_notice()).flat_map(|bulk| &bulk.target.rooms));
     let connections = &gateway.workers().connections;
