@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { connect } from "node:net";
-import { tmpdir } from "node:os";
+import { cpus, tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Node, formed, freePorts, starling } from "../../tests/support/cluster.mjs";
@@ -67,7 +67,7 @@ export class Servers {
 
   async #startNode(folder) {
     const [ports] = await freePorts(1);
-    const env = { ...process.env, STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
+    const env = { ...process.env, STARLING_SERVER__SHARDS: String(cpus().length), STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
     const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
     const child = this.#spawn([starling(), "--node", "bench", "--data-dir", join(folder, "bench"), ...flags], { env });
     this.#node = Object.assign(new Node("bench", flags, ports), { child });

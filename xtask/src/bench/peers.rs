@@ -256,11 +256,15 @@ pub(super) fn start_worker(peer: &Peer, core: Option<&str>, binaries: &Path, adm
     Server::start(command.args(["--starling", &format!("http://127.0.0.1:{admin}")]), port)
 }
 
-/// A command that runs the program, pinned to `core` if one is given.
+/// A command that runs the program, pinned to `core` if one is given. A pinned node still gets the shards that it would
+/// choose without the pinning: one for each core.
 pub(super) fn on_core(core: Option<&str>, program: impl AsRef<OsStr>) -> Command {
     let Some(core) = core else { return run::command(program) };
     let mut command = run::command("taskset");
     command.args(["-c", core]).arg(program);
+    if core == SERVER_CORE {
+        command.envs(std::thread::available_parallelism().map(|cores| ("STARLING_SERVER__SHARDS", cores.to_string())));
+    }
     command
 }
 
