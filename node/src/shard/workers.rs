@@ -17,6 +17,7 @@
 //! | `memberships` | Counts the room memberships, so that a deploy can detect lost rooms |
 //! | `admit` | Handles a worker's `ADMIT` |
 //! | `uplink` | Passes a client's packets to its worker |
+//! | `stored_frames` | Delivers the messages that a history room's owner has sent |
 //! | `executor` | Applies one operation of a worker |
 //! | `driver` | Receives a worker's commands, and runs them when their order allows |
 //!
@@ -34,5 +35,6 @@ pub(crate) mod ordering;
 pub(crate) mod recovery;
 pub(crate) mod sockets;
 pub(crate) mod state;
+mod stored_frames;
 pub(crate) mod uplink;
 pub(crate) mod value_writer;

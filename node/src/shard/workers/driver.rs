@@ -10,7 +10,7 @@ use protocol::engine::session::CloseReason;
 use super::{
     clients::{peers::Unlinked, sessions::Missing},
     delivery::selection::room_key,
-    executor::{Executor, release_frames},
+    executor::Executor,
     host::{Host, Parts},
     memberships,
     moves::{balancer::Balancer, handover, mover::Mover},
@@ -24,6 +24,7 @@ use super::{
         closing::close, continuity, late_removals, membership::Membership, replayer, retainer, tracker::Tracker,
     },
     state::Workers,
+    stored_frames::release_frames,
     value_writer,
 };
 use crate::{

@@ -16,11 +16,10 @@ use super::{
         Message,
         acks::Group,
         selection::{audience, room_key},
-        unordered_source,
     },
     host::{Host, Parts},
     moves::mover::Mover,
-    ordering::{operation::Step, sequencer::Release, storage, subscription::HistoryJoin},
+    ordering::{operation::Step, storage, subscription::HistoryJoin},
     recovery::restorer::Restorer,
     sockets::{
         cancellation::cancel,
@@ -32,6 +31,7 @@ use super::{
         retainer,
         tracker::Tracker,
     },
+    stored_frames::release_frames,
 };
 use crate::{
     formats::conn_key::ConnKey,
@@ -39,7 +39,6 @@ use crate::{
     metrics::{WorkerMove, WorkerWait},
     shard::{
         disconnect::{DisconnectReason, DisconnectScope},
-        recovery::{missed::publisher_of, room_hash},
         socket_ref::SocketRef,
     },
     trace::Actor,
@@ -344,40 +343,5 @@ impl<G: Host> Executor<'_, G> {
         let start = if self.link.hello().resume { Evacuation::moving } else { Evacuation::closing };
         self.gateway.workers_mut().evacuations.insert(link, start(keys, window, self.now));
         urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
-    }
-}
-
-/// Delivers the oldest frames of a room, up to the first that waits for a marker.
-pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
-    while !late_removals::holds_message(gateway, room, now)
-        && let Some(Release { mut frame, only, timed_out }) =
-            gateway.workers_mut().order.sequencer_mut().release(room, now)
-    {
-        if timed_out {
-            gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Marker).inc();
-            warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
-        }
-        let Some(mut keys) = only else {
-            let stored = (frame.n > 0).then(|| (room_hash(room, frame.lineage), frame.n));
-            for at in publisher_of(&frame).into_iter().chain(stored) {
-                Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
-            }
-            gateway.workers_mut().newcomers.withhold(&mut frame);
-            Replayer::new(gateway, room, now).withhold_frame(&mut frame);
-            gateway.fanout().append_frame(&frame, unordered_source(&frame));
-            continue;
-        };
-        gateway.fanout().notify_listeners(&frame);
-        let Some(id) = gateway.rooms().find(room) else { continue };
-        let members = gateway.members();
-        let is_selected = |it: SocketRef| members.is_in(&it, room.room()) && !members.is_excluded(&it, &frame.except);
-        keys.retain(|key| gateway.clients().socket_in(*key, room.namespace()).is_some_and(is_selected));
-        keys.retain(|key| !gateway.workers_mut().waits.note_late(*key, &frame, now));
-        gateway.delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
-        for key in keys {
-            if let Some(socket) = gateway.clients().socket_in(key, room.namespace()) {
-                Tracker::new(gateway, now).note_history(&socket, id, 1, false);
-            }
-        }
     }
 }
