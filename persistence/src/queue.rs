@@ -41,8 +41,8 @@ pub(crate) const CONGESTED: usize = 32;
 /// When this many bytes are queued, they are written without waiting for the commit interval.
 pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
-/// The most bytes in a batch that is written as [`Work::Awaited`]: ahead of the commit interval, because a caller waits
-/// for it.
+/// A batch that a caller waits for skips the check of free disk space ([`Work::Awaited`]) if it has at most this many
+/// bytes.
 const AWAITED_BYTES: u64 = 16 * 1024;
 
 /// The health of the store.

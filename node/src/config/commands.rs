@@ -14,7 +14,8 @@ const QUIET_LOG: &str = "warn,starling::app::supervisor=info";
 /// The log filter of `starling check`. It hides the drain's warnings, because a check ends while browser tabs are still
 /// connected, and a warning about them would look like a fault.
 const CHECK_LOG: &str = "warn,starling::app::drain=error";
-/// The stop of a cluster's member must also fit the ten seconds that Docker allows.
+/// The default `drain.window` of `starling start`. It is short, so that even a cluster member has shut down when
+/// `docker stop` kills it after ten seconds.
 const DRAIN_WINDOW: &str = "2s";
 
 /// Loads the configuration of `starling start`, and adds `workers.enabled` to the flags in `sources`. `client` and

@@ -37,7 +37,7 @@ pub(crate) struct Shares {
     pub(crate) records: u64,
     /// With `replay`: bytes for the deduplication ids of recent events, and for the in-memory index of a store on disk.
     pub(crate) indexes: u64,
-    /// What waits for the peer that is furthest behind. The other peers' queues share those bytes.
+    /// The bytes in the longest queue of frames for another node. The queues share buffers, so they do not add up.
     pub(crate) backlog: u64,
 }
 

@@ -57,7 +57,8 @@ test("status and the console report the same for each test case, and the cases c
   const kinds = new Set(TABLE.flatMap(({ problems }) => problems.map(({ kind }) => kind)));
   assert.deepEqual(kinds, new Set(Object.keys(await metricOf(app))));
 
-  // The Rust test shows that the node derives these problems from the row's facts.
+  // `node/src/api/status/problems/tests.rs` checks that the node finds the problems of each case in `TABLE`. So this
+  // test mocks `/api/status`, and checks only how they are shown.
   const real = await (await fetch(`${adminOf(app)}/api/status`)).json();
   let json = real;
   const mock = createServer((_, response) => response.end(JSON.stringify(json))).listen(0, "127.0.0.1");

@@ -65,8 +65,8 @@ pub(super) struct LoadReport {
 }
 
 impl LoadReport {
-    /// The time since the node began to disconnect clients because it was overloaded. `None` after `OVERSHOOT_S`, when
-    /// those clients no longer count as the cause of another node's overload.
+    /// The seconds since the node last began to disconnect clients because it was overloaded. `None` from `OVERSHOOT_S`
+    /// on, when `overshoot` no longer corrects that rebalance.
     pub(super) fn recent_relief_s(&self) -> Option<u64> {
         self.relieved_s.filter(|ago| *ago < OVERSHOOT_S)
     }

@@ -272,8 +272,8 @@ impl JoinWaits {
         std::mem::take(&mut replay.withheld)
     }
 
-    /// Whether a pending history read will show if the room's new members have anything to replay. A worker's next
-    /// stored event waits for that read, because without a replay it need not be withheld from those members.
+    /// Whether a history read is still finding out if a new member of `room` has anything to replay. A worker's next
+    /// stored event waits for the result: it goes directly to a member without a replay, and is withheld from others.
     pub(crate) fn is_probing(&self, room: &RoomKey, now: Instant) -> bool {
         self.rooms.get(room).is_some_and(|Room { waits, replays, .. }| {
             replays.unprobed.iter().filter_map(|key| waits.get(key)).any(|wait| wait.is_probing(now))
