@@ -40,6 +40,12 @@ export class LinkRelay {
     for (const link of this.#links) if (link.worker === worker) link.sockets.forEach((socket) => socket.destroy());
   }
 
+  /** Delays what a worker sends until the returned function is called. @param {string} worker its name */
+  hold(worker) {
+    const sockets = [...this.#links].filter((link) => link.worker === worker).map(({ sockets: [near] }) => near.pause());
+    return () => sockets.forEach((socket) => socket.resume());
+  }
+
   /** @param {string} worker */
   restore(worker) {
     this.#faults.delete(worker);

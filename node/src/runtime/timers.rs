@@ -203,7 +203,7 @@ mod tests {
         timeout(LIMIT, sleep(Duration::ZERO)).await.unwrap();
         let (timers, mut sleeping) = (Timers::start().unwrap(), Box::pin(sleep(HOUR)));
         assert_eq!(((&mut sleeping).now_or_never(), timers.0.queue.lock().wakers.len()), (None, 1));
-        let other = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let other = runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let mut elsewhere = Box::pin({
             let _entered = other.enter();
             sleep(HOUR)
@@ -219,7 +219,8 @@ mod tests {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             timer.reset(clock::now() + Duration::from_millis(20));
-            sender.send(tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(timer))
+            runtime::Builder::new_current_thread().build().unwrap().block_on(timer);
+            sender.send(())
         });
         timeout(LIMIT, receiver).await.unwrap().unwrap();
     }

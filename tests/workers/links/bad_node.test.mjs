@@ -66,6 +66,28 @@ describe("one bad node", () => {
     assert.deepEqual(events, events[0] === "joined" ? ["joined", 0, 1, 2] : [0, "joined", 2]);
   });
 
+  test("a join with history repeats no event while the node is far behind on their worker's link", async () => {
+    await harness.healed(nodes);
+    const [one, two] = [await harness.startWorker(nodes, undefined, { name: "behind" }), await harness.startWorker(nodes)];
+    await harness.seeEachOther([one, two]);
+    // A worker keeps the link through which it has submitted its first stored event, which must not be the held one.
+    relay.cut("behind");
+    await eventually(() => one.starling.nodes.length === 2);
+    one.io.to("chat:first").emit("n", 0);
+    await one.starling.history("chat:first", { last: 1 });
+    relay.restore("behind");
+    await eventually(() => one.starling.nodes.length === 3);
+    const [ann, annAtTwo] = await connectTo(two, nodes[2]);
+    const [room, release] = ["chat:behind", relay.hold("behind")];
+    for (const n of range(70)) one.io.to(room).emit("n", n);
+    await eventually(async () => (await two.starling.history(room, { last: 1 })).events[0]?.args[0] === 69);
+    const { offset, count } = await two.starling.join(annAtTwo, room, { last: 10 });
+    release();
+    one.io.to(room).emit("n", 70);
+    await eventually(() => received(ann, "n").includes(70));
+    assert.deepEqual(received(ann, "n"), range(71).slice(offset - count));
+  });
+
   test("a node that has missed a worker's broadcast gets it on the next link", async () => {
     const [one, two] = await startTwoWorkers(nodes);
     const [[, socket], [bob], [cat]] = [

@@ -13,7 +13,7 @@ use std::{
 
 use protocol::engine::frame::{next_frame, put_masked_text};
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::{Instant as Deadline, sleep_until};
+use tokio::time::{Instant as Deadline, sleep, sleep_until};
 
 use super::*;
 use crate::{

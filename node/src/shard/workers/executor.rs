@@ -285,7 +285,11 @@ impl<G: Host> Executor<'_, G> {
         self.notify_listeners(&publish.broadcast, Some(&room));
         let log = storage::value_log_of(self.gateway.env(), || room.clone(), publish.broadcast.packet.frames());
         let marker = log.is_none().then_some((&room, publish.number));
-        self.broadcast(&publish.broadcast, marker, frame.as_deref(), &skip.unwrap_or_default());
+        let mut skip = skip.unwrap_or_default();
+        if let Some((room, number)) = marker {
+            skip.extend(self.gateway.workers().order.sequencer().shown(link, number, room));
+        }
+        self.broadcast(&publish.broadcast, marker, frame.as_deref(), &skip);
         if let Some(frame) = frame.filter(|_| publish.is_for_replay) {
             Replayer::new(self.gateway, &room, self.now).note_excepted(&frame);
         }

@@ -63,6 +63,9 @@ struct Publisher {
     open: BTreeMap<u64, (RoomKey, Instant)>,
     /// The numbers and rooms of frames that were delivered before their markers arrived.
     early: BTreeMap<u64, RoomKey>,
+    /// The connections that have received a room's history up to a message whose marker is undelivered, each with that
+    /// room and the marker's number.
+    shown: Vec<(ConnKey, RoomKey, u64)>,
     /// For each room, the last marker that was delivered without its frame, until that frame is seen.
     unconfirmed: HashMap<RoomKey, Unconfirmed>,
     /// For each room whose frames keep arriving, the earliest deadline of a marker. A burst may take long to commit.
@@ -135,8 +138,9 @@ impl Sequencer {
             before = before.max(earlier.passed);
             earlier.supply = Supply::Ended;
         }
-        let (supply, (passed, open, early, unconfirmed, extended)) = (Supply::Linked, Default::default());
-        let publisher = Publisher { worker, before, last: before, passed, supply, open, early, unconfirmed, extended };
+        let (supply, (passed, open, early, shown, unconfirmed, extended)) = (Supply::Linked, Default::default());
+        let publisher =
+            Publisher { worker, before, last: before, passed, supply, open, early, shown, unconfirmed, extended };
         self.publishers.insert(link, publisher);
     }
 
@@ -416,6 +420,28 @@ impl Sequencer {
         queue.joiners.push_back(Joiner { key, first_markers, expires: now + LATE_MAX });
     }
 
+    /// Records that a connection receives `frames` as a room's history, so that their markers, and their workers'
+    /// earlier ones, skip it.
+    ///
+    /// A history includes undelivered messages if they are older than the room's queue. That happens when a link is
+    /// further behind than an earlier read of the room has reached.
+    pub(crate) fn note_shown<'f>(&mut self, room: &RoomKey, key: ConnKey, frames: impl Iterator<Item = &'f Frame>) {
+        let undelivered =
+            frames.take_while(|_| self.has_frames(room)).filter_map(|frame| match self.marker_of(frame) {
+                Marker::Expected(link, number) | Marker::Open(link, number) => Some((link, number)),
+                Marker::None | Marker::Delivered(..) => None,
+            });
+        for (link, newest) in BTreeMap::from_iter(undelivered) {
+            self.publishers.entry(link).and_modify(|publisher| publisher.shown.push((key, room.clone(), newest)));
+        }
+    }
+
+    /// The connections that a marker must skip because of [`Sequencer::note_shown`].
+    pub(crate) fn shown(&self, link: LinkId, number: u64, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
+        let shown = self.publishers.get(&link).into_iter().flat_map(|publisher| &publisher.shown);
+        shown.filter(move |(_, of, newest)| number <= *newest && of == room).map(|(key, ..)| *key)
+    }
+
     /// Forgets that a connection joined a room with history.
     pub(crate) fn remove_joiner(&mut self, room: &RoomKey, key: ConnKey) {
         if let Some(queue) = self.rooms.get_mut(room) {
@@ -427,6 +453,7 @@ impl Sequencer {
     pub(crate) fn sweep(&mut self, now: Instant) -> Vec<RoomKey> {
         for publisher in self.publishers.values_mut() {
             publisher.unconfirmed.retain(|_, publish| now < publish.deadline);
+            publisher.shown.retain(|(.., newest)| *newest > publisher.last || publisher.open.contains_key(newest));
             publisher.extended.retain(|_, deadline| now < *deadline);
         }
         self.rooms.retain(|_, queue| {

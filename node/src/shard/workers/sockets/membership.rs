@@ -366,7 +366,9 @@ impl<'a, G: Host> Membership<'a, G> {
         if wanted > 0 || (is_admitted && !self.gateway.members().is_in(socket, room.room())) {
             self.gateway.workers_mut().newcomers.remove(room, socket.key);
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
-            self.gateway.workers_mut().order.sequencer_mut().add_joiner(room, socket.key, seen, self.now);
+            let sequencer = self.gateway.workers_mut().order.sequencer_mut();
+            sequencer.add_joiner(room, socket.key, seen, self.now);
+            sequencer.note_shown(room, socket.key, messages.iter().map(Arc::as_ref));
         }
         if is_admitted {
             self.send_history(socket, room, frames, range.positions);

@@ -315,6 +315,7 @@ impl<'a, G: Host> Replayer<'a, G> {
             let mut tracker = Tracker::new(self.gateway, self.now);
             let inherited = tracker.positions(&socket).filter(|_| is_returning);
             let last_shown = inherited.map_or(0, |positions| shown::last_offset(positions, &history.frames));
+            self.gateway.workers_mut().order.sequencer_mut().note_shown(self.room, key, old.iter().copied());
             self.finish(key, &old[old.partition_point(|frame| frame.n <= last_shown)..]);
             self.note_shown(&socket, history, &old);
         }

@@ -124,6 +124,16 @@ fn history_ends_before_the_first_frame_whose_marker_is_undelivered() {
 }
 
 #[test]
+fn a_marker_skips_a_socket_that_has_its_message_from_a_second_longer_read() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    let history = [frame("r", 1, "b", 9), frame("r", 2, "a", 2), frame("r", 3, "a", 3)];
+    assert_eq!([&history[2..], &history].map(|read| sequencer.subscribed(&r, read, now)), [0, 2]);
+    sequencer.note_shown(&r, CLIENT, history[..2].iter().map(Arc::as_ref));
+    sequencer.sweep(now);
+    assert_eq!([1, 2, 3].map(|number| sequencer.shown(A, number, &r).next()), [Some(CLIENT), Some(CLIENT), None]);
+}
+
+#[test]
 fn workers_that_wait_for_each_other_are_released() {
     let ((mut sequencer, now), oldest) = (linked(), BTreeMap::from([(A, 1), (B, 11)]));
     for (link, number, name) in [(A, 1, "r"), (A, 2, "s"), (B, 11, "s"), (B, 12, "r")] {
