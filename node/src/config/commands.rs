@@ -17,6 +17,9 @@ const CHECK_LOG: &str = "warn,starling::app::drain=error";
 /// The default `drain.window` of `starling start`. It is short, so that even a cluster member has shut down when
 /// `docker stop` kills it after ten seconds.
 const DRAIN_WINDOW: &str = "2s";
+/// The most shards by default, unless the application has more processes. A pod without a CPU limit sees every core of
+/// its machine, and even a shard without clients has work after each change of the cluster.
+const SHARDS_MAX: usize = 8;
 
 /// Loads the configuration of `starling start`, and adds `workers.enabled` to the flags in `sources`. `client` and
 /// `admin` are free loopback addresses, the defaults for those two ports.
@@ -46,6 +49,10 @@ pub(crate) fn load_start(
         flag(START, "limits.header_bytes", "256KiB"),
         flag(START, "limits.headers", "1000"),
     ]);
+    let shards_max = SHARDS_MAX.max(launch.processes.into());
+    if sources.facts.cores.min(64) > shards_max {
+        launch.defaults.push(flag(START, "server.shards", &shards_max.to_string()));
+    }
     launch.join_instances(sources, overrides).map_err(|problem| vec![problem])?;
     // The remaining values depend on the configured ones.
     let configured = NodeConfig::load_for(Some(launch.clone()), sources, overrides)?;
@@ -77,4 +84,23 @@ fn generate_key(role: Role) -> Result<HeldKey, Vec<Problem>> {
     getrandom::fill(&mut random)
         .map_err(|error| vec![Problem::new(Code::Value, format!("cannot generate a key: {error}"))])?;
     Ok(HeldKey { role, text: URL_SAFE_NO_PAD.encode(random) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_machine_gets_eight_shards_unless_the_processes_or_a_setting_need_more() {
+        let shards = |cores, processes, file| {
+            let (launch, mut sources) = (Launch { processes, ..Launch::default() }, Sources::of_text(file));
+            sources.facts.cores = cores;
+            load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &mut sources, "").unwrap().server.shards
+        };
+        assert_eq!(
+            [shards(4, 1, None), shards(32, 1, None), shards(32, 12, None), shards(96, 80, None)],
+            [4, 8, 12, 64]
+        );
+        assert_eq!(shards(32, 1, Some("server.shards = 32")), 32);
+    }
 }
