@@ -79,6 +79,17 @@ pub(crate) struct ReloadReport {
     pub(crate) summary: Option<DeploySummary>,
 }
 
+impl ReloadReport {
+    /// Adds `text` to the warning, unless that already has it.
+    pub(crate) fn warn(&mut self, text: &str) {
+        match &mut self.warning {
+            Some(warning) if warning.contains(text) => {}
+            Some(warning) => warning.extend(["; ", text]),
+            None => self.warning = Some(text.to_owned()),
+        }
+    }
+}
+
 /// What has happened on this node since a deploy began.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct DeploySummary {
@@ -228,12 +239,7 @@ impl Reloads {
         self.recent.send_modify(|reloads| {
             if let Some((_, report)) = reloads.iter_mut().rfind(|(_, report)| !report.running) {
                 report.summary = Some(summary);
-                report.warning = report
-                    .warning
-                    .take()
-                    .into_iter()
-                    .chain(advice)
-                    .reduce(|first, second| format!("{first}; {second}"));
+                advice.for_each(|text| report.warn(&text));
             }
         });
     }

@@ -131,7 +131,7 @@ fn warn_if_moved(node: &NodeState, before: &[SocketAddr]) {
         let text =
             format!("the application has changed its port: it listens on {} instead of {}", list(&after), list(before));
         tracing::warn!("{text}");
-        node.reloads.update(|report| report.warning = Some(text));
+        node.reloads.update(|report| report.warn(&text));
     }
 }
 

@@ -17,7 +17,11 @@ pub(super) fn raise(node: &NodeState, members: &Members, reason: &str) -> Result
     if members.note_objection(&reason) {
         let text = format!("the next start or reload will be refused: {reason}");
         tracing::error!("{text}");
-        node.reloads.update(|report| report.warning = report.running.then_some(text).or(report.warning.take()));
+        node.reloads.update(|report| {
+            if report.running {
+                report.warn(&text);
+            }
+        });
     }
     Ok(())
 }

@@ -208,7 +208,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
     }
 
     fn warn(&self, text: &str) {
-        self.node.reloads.update(|report| report.warning = Some(text.to_owned()));
+        self.node.reloads.update(|report| report.warn(text));
     }
 
     fn readmission(&self, old: &Execution<'a>, before: Decisions) -> Option<Readmission> {
