@@ -153,8 +153,7 @@ keys! {
              \"10.0.0.0/8\".\nThese headers are ignored from all other addresses.";
         server.proxy_protocol: "Connections from `trusted_proxies` begin with a PROXY protocol header (version 1 or 2) with the \
              client's address,\nas layer 4 load balancers send it. The header is refused from all other addresses.";
-        server.shards: "Threads that serve clients, 1-64. Default: one per core, and under `starling start` at most 8 or \
-            `--workers`.";
+        server.shards: "Threads that serve clients, 1-64. Default: one per core; under `start` at most 8 or `--workers`.";
         server.pack_shards: "Under `starling start` with one process, a shard gets clients only when the previous ones have about \
              1,000 each.\nThat saves CPU time. Turn it off if fewer clients keep one shard busy.";
         server.tls.cert: "PEM file with the certificate chain of the client port, which then accepts only TLS.\nA changed file is \

@@ -3,8 +3,8 @@
 import asyncio
 import contextlib
 import multiprocessing
-import secrets
 import os
+import secrets
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -312,7 +312,7 @@ async def test_frozen_and_killed_node(cluster, urls, clients):
         assert await starling.count(app.room) == Count(3, 3, True)
         with Emitter([node.admin for node in cluster.nodes], key=WORKER_KEY) as emitter, ThreadPoolExecutor() as pool:
             frozen.process.send_signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, frozen.process.pid, os.WSTOPPED | os.WNOWAIT)
+            await asyncio.to_thread(os.waitid, os.P_PID, frozen.process.pid, os.WSTOPPED | os.WNOWAIT)
             from_job = pool.submit(emitter.count, app.room)
             # The first query goes to the frozen node, and the second waits for its `SYNC`.
             first = asyncio.create_task(starling.count(app.room))

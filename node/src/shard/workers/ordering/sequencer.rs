@@ -11,6 +11,7 @@
 //! - A socket that joined with history receives every frame that follows that history.
 //! - Where the two orders contradict each other, the worker's order wins.
 
+mod joiners;
 #[cfg(test)]
 mod tests;
 mod unlinked;
@@ -23,11 +24,10 @@ use std::{
 
 use mesh::{room::RoomKey, wire::message::Frame};
 
-use self::unlinked::Unlinked;
+use self::{joiners::Joiner, unlinked::Unlinked};
 use crate::{
     formats::{conn_key::ConnKey, maps::HashMap},
     runtime::clock,
-    shard::workers::clients::peers::LATE_MAX,
     worker::{PUBLISH_ID_PREFIX, link::LinkId, parse_publish_id},
 };
 
@@ -95,14 +95,6 @@ struct Queued {
     deadline: Instant,
     /// Members that already had the frame when they joined.
     skip: Vec<ConnKey>,
-}
-
-/// A socket that recently joined with history.
-struct Joiner {
-    key: ConnKey,
-    /// For each link, the lowest number of a marker that could still select this socket.
-    first_markers: Vec<(LinkId, u64)>,
-    expires: Instant,
 }
 
 #[derive(Default)]
@@ -405,47 +397,6 @@ impl Sequencer {
         let mut later = history.iter().filter(|frame| frame.n > newest.n);
         if later.any(|it| (it.origin, it.time_ms, &it.id) == (newest.origin, newest.time_ms, &newest.id)) {
             while self.pop_oldest(room).is_some() {}
-        }
-    }
-
-    /// Registers a member that has just received the room's history. Its client has all frames up to the offset `seen`.
-    pub(crate) fn add_joiner(&mut self, room: &RoomKey, key: ConnKey, seen: u64, now: Instant) {
-        let first_marker = |(link, publisher): (&LinkId, &Publisher)| {
-            let open = publisher.open.iter().find(|(_, (of, _))| of == room);
-            (*link, open.map_or(publisher.last + 1, |(number, _)| *number))
-        };
-        let first_markers = self.publishers.iter().map(first_marker).collect();
-        let queue = self.rooms.entry(room.clone()).or_default();
-        queue.frames.iter_mut().filter(|queued| queued.frame.n <= seen).for_each(|queued| queued.skip.push(key));
-        queue.joiners.push_back(Joiner { key, first_markers, expires: now + LATE_MAX });
-    }
-
-    /// Records that a connection receives `frames` as a room's history, so that their markers, and their workers'
-    /// earlier ones, skip it.
-    ///
-    /// A history includes undelivered messages if they are older than the room's queue. That happens when a link is
-    /// further behind than an earlier read of the room has reached.
-    pub(crate) fn note_shown<'f>(&mut self, room: &RoomKey, key: ConnKey, frames: impl Iterator<Item = &'f Frame>) {
-        let undelivered =
-            frames.take_while(|_| self.has_frames(room)).filter_map(|frame| match self.marker_of(frame) {
-                Marker::Expected(link, number) | Marker::Open(link, number) => Some((link, number)),
-                Marker::None | Marker::Delivered(..) => None,
-            });
-        for (link, newest) in BTreeMap::from_iter(undelivered) {
-            self.publishers.entry(link).and_modify(|publisher| publisher.shown.push((key, room.clone(), newest)));
-        }
-    }
-
-    /// The connections that a marker must skip because of [`Sequencer::note_shown`].
-    pub(crate) fn shown(&self, link: LinkId, number: u64, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
-        let shown = self.publishers.get(&link).into_iter().flat_map(|publisher| &publisher.shown);
-        shown.filter(move |(_, of, newest)| number <= *newest && of == room).map(|(key, ..)| *key)
-    }
-
-    /// Forgets that a connection joined a room with history.
-    pub(crate) fn remove_joiner(&mut self, room: &RoomKey, key: ConnKey) {
-        if let Some(queue) = self.rooms.get_mut(room) {
-            queue.joiners.retain(|joiner| joiner.key != key);
         }
     }
 
