@@ -23,18 +23,28 @@ const REPLICAS = 3;
 /** The users of one replica at 1.3 times its capacity, and at 0.65 times. */
 const USERS = { overload: 40, even: 20 };
 const OVERLOAD_MS = 20_000;
-/** A state counts as reached once it has held for `HOLD_MS`. Its time is the start of that period. */
+/**
+ * The two stages in which ack latency improves after replicas are added. A stage counts as reached once its condition
+ * has held for `HOLD_MS`. Its time is the start of that period.
+ */
 const STATES = {
   recovered: (/** @type {Users} */ users) => users.shareBelow(2000) >= 0.95,
   fast: (/** @type {Users} */ users) => STATES.recovered(users) && users.slowestMedianMs < 200,
 };
 const [HOLD_MS, SAMPLE_MS, LIMIT_MS] = [8000, 250, 240_000];
-/** How long the acks may take to become fast once they have recovered. With unevenly spread users, they may never do so. */
+/**
+ * How long to wait for the stage `fast` of `STATES` after the stage `recovered`. With unevenly spread users, `fast` may
+ * never be reached.
+ */
 const FAST_LIMIT_MS = 30_000;
 
 /** @typedef {{ recovered: number, fast: number, failures: number, moved: number, missed: number }} Result the times are in seconds */
 
-/** The milliseconds from `start` to each state, or infinity. @param {Users} users @param {number} start */
+/**
+ * Watches the ack latency, and returns the milliseconds from `start` to each stage of `STATES`, or infinity for a stage
+ * that is not reached.
+ * @param {Users} users @param {number} start
+ */
 async function follow(users, start) {
   const since = { recovered: Infinity, fast: Infinity };
   for (let now = 0; now < Math.min(LIMIT_MS, since.recovered + FAST_LIMIT_MS) && now < Math.max(since.recovered, since.fast) + HOLD_MS; ) {
@@ -82,7 +92,7 @@ function missedGoals({ stock, start, balance, recover }) {
   return goals.filter(([goal, isMet]) => goal && !isMet).map(([goal]) => goal);
 }
 
-/** Returns the number of disconnects. @param {string} language */
+/** Runs an even load under `--balance`, and returns the number of client disconnects. @param {string} language */
 async function evenLoad(language) {
   const service = await startReplicas(language, REPLICAS, { flags: ["--balance"] });
   try {

@@ -19,7 +19,11 @@ export class Generator {
   /** @type {Promise<string>} */
   #report;
 
-  /** `loadtest` starts the fewest processes that have enough descriptors. @param {string[]} targets @param {string[]} words the scenario and its flags */
+  /**
+   * Prepares a run of `loadtest`, which the first `advance` starts. `loadtest` chooses its own number of processes: the
+   * fewest that have enough file descriptors.
+   * @param {string[]} targets @param {string[]} words the scenario and its flags
+   */
   constructor(targets, words) {
     const own = ["--allow-remote", "--plain", "--stepwise", "--json=-"];
     this.#words = ["run", ...words, ...targets.map((url) => `--target=${url}`), ...own];

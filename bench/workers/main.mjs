@@ -24,7 +24,10 @@ const [kind, server, size] = process.argv.slice(2);
 const servers = new Servers();
 const clients = [];
 
-/** All requests of one session go to one address, which gives stock servers their sticky sessions. */
+/**
+ * Connects clients until there are `count`. All requests of one session go to one address, which gives stock servers
+ * their sticky sessions.
+ */
 async function connectUpTo(count) {
   const connectInTurn = async () => {
     while (clients.length < count) {

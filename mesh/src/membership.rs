@@ -2,16 +2,17 @@
 //! socket.
 //!
 //! Additions to foca:
-//! - Full rosters are exchanged on each new link and every few seconds, also with a member that is down. Gossip alone
-//!   leaves some nodes out of date for minutes, and never reconnects two nodes that declared each other down.
+//! - Full member lists (rosters) are exchanged on each new link and every few seconds, also with a member that is down.
+//!   Gossip alone leaves some nodes out of date for minutes, and never reconnects two nodes that declared each other
+//!   down.
 //! - A suspect is contacted over its link before it is declared down, because too few refutations arrive at 30 % packet
 //!   loss.
-//! - So is a member that has just been reported as down. A node that was cut off reports that of all others when it
-//!   returns, and they must refute it before the next view.
+//! - A member that has just been reported as down is contacted in the same way. A node that returns from a partition
+//!   reports all others as down, and they must refute that before the next view is published.
 //! - Failure detection pauses while local timers are late, so a stalled process does not declare its peers dead.
 //! - The gossip timer runs only while there are updates to spread.
 //! - The view is regularly compared with foca's member list instead of relying only on notifications.
-//! - A process stops if it learns of an edition of itself that it never announced.
+//! - A process stops if it learns of an announcement in its name that it never made: a second process has its identity.
 //!
 //! Invariants: there is one entry per ordinal, and the highest generation wins. Apart from the gossip timer, every
 //! timer that foca sets fires, possibly late. Equal seeds and inputs give equal outputs.

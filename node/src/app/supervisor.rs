@@ -4,33 +4,33 @@
 //! |---|---|
 //! | `runner`, `vitals` | Keep one process running, and report its health |
 //! | `execution`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
-//! | `input`, `output` | Its standard streams |
-//! | `environment`, `directory`, `preload` | Its variables, its directory, and the worker packages |
-//! | `env_files` | Finds the variables in its environment files that would have no effect |
-//! | `control`, `members` | The connections on which its workers announce themselves and get requests. `control.md` specifies them |
-//! | `workers` | Those workers as the node sees them |
-//! | `claims` | Which of its Node.js processes are the application |
-//! | `placement`, `facts` | Decide for which of its HTTP servers the node listens, and gather the facts for that |
-//! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
-//! | `listener_transfer` | Takes over a socket on which it already listens |
-//! | `unloaded`, `reservation` | Find the servers in which Starling has not loaded, and keep them from the port |
-//! | `adapter` | Checks and reports how its rooms are shared |
-//! | `own_processes` | Finds several processes of its own that have no adapter |
+//! | `input`, `output` | The command's standard streams |
+//! | `environment`, `directory`, `preload` | The command's variables and directory, and the worker packages |
+//! | `env_files` | Finds the variables in the application's environment files that would have no effect |
+//! | `control`, `members` | The connections on which workers register and get requests (see `control.md`) |
+//! | `workers` | The workers of one run as the node sees them |
+//! | `claims` | Decides which Node.js processes of a run are the application |
+//! | `placement`, `facts` | Decide which of the application's HTTP servers the node listens for |
+//! | `site`, `ports`, `stock` | Where the node listens for the application, or why the application listens itself |
+//! | `listener_transfer` | Takes over a socket on which the application already listens |
+//! | `unloaded`, `reservation` | Find the servers that run without Starling, and keep them from binding the port |
+//! | `adapter` | Checks and reports how the application's rooms are shared |
+//! | `own_processes` | Finds an application that serves from several processes without an adapter |
 //! | `objections` | Refuses a start that would give wrong results, unless that interrupts a service |
 //! | `privileges` | Warns if only the node runs as root |
-//! | `storage` | Reports where its history is stored, and checks that the history is its own |
+//! | `storage` | Reports where the history is stored, and checks that it belongs to this application |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
-//! | `deploy`, `replacement` | A restart or a reload, of all runners and of one |
-//! | `exclusive`, `readmission` | Check that the application can run twice, and that it admits its users |
-//! | `summary`, `lost_rooms`, `faults` | The verdict of a deploy: its counts, the rooms that clients have lost, and the events that fail |
+//! | `deploy`, `replacement` | Restart or reload all processes, and a single process |
+//! | `exclusive`, `readmission` | Check that the application can run twice, and that a new version admits old users |
+//! | `summary`, `lost_rooms`, `faults` | Report a deploy's counts, lost room memberships and failing events |
 //! | `check` | The steps of `starling check` |
-//! | `stragglers`, `lingering`, `pool` | The processes that were too slow for their reload, those that finish their clients, and the task that runs them |
+//! | `stragglers`, `lingering`, `pool` | Run what a reload leaves: slow new processes, and old ones with clients |
 //! | `local_socket` | Lets a command find the application, and pass it variables |
 //! | `signals` | The signals that stop the command, and those for the application |
 //!
 //! Invariants:
-//! - The application starts after the node serves, and stops before the node's links end. Unless it is one plain
-//!   process, the node's clients have left by then.
+//! - The application starts after the node serves, and stops before the node's links end. The node's clients have left
+//!   before it stops, unless it is a single process that gets its stop signal with its clients still connected.
 //! - No process of the application outlives this one.
 
 mod adapter;

@@ -58,7 +58,8 @@ pub(super) struct Target {
     admin: String,
     /// The local application that this command addresses. `None` for a node on another machine.
     application: Option<Application>,
-    /// The link that leads to its new release.
+    /// A symbolic link that has been moved from the application's running release to a new one, and that the supervisor
+    /// does not follow by itself.
     moved_link: Option<PathBuf>,
     /// Whether the caller has named the application, or it is the only one in the caller's folder.
     is_certain: bool,

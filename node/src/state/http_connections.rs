@@ -1,10 +1,11 @@
 //! The open HTTP connections of the client port, and the choice of those to close when memory or descriptors run short.
 //!
 //! Invariants:
-//! - Idle connections go first: those of the address that has most, and of these the ones idle longest.
-//! - A connection that a balancer is about to use again goes last. Closing it fails a request, and another one replaces it.
-//! - A request is cut off only if no idle connection is left to close, and a public address has most of the connections.
-//!   That address's newest connections go first, so that a flood through a proxy spares the proxy's earlier clients.
+//! - Idle connections are closed first, beginning with the address that has the most, and there with the longest idle.
+//! - A connection that a balancer is about to reuse is closed last. Closing it fails a request, and frees nothing,
+//!   because the balancer opens another.
+//! - A request is cut off only if no idle connection can be closed, and one public IP address has over half of all
+//!   connections. Its newest go first, so that a flood through a proxy spares the proxy's earlier clients.
 
 use std::{
     cmp::Reverse,
@@ -24,10 +25,11 @@ use tokio::sync::Notify;
 use super::ip_limits::{Client, MANY_CONNECTIONS, dominates};
 use crate::net::address;
 
-/// A connection that has been idle for less than this is probably about to send a request. It is closed only in a
-/// severe shortage, and only if its address has many idle connections.
+/// A connection that has been idle for less than this is probably about to send a request. It may be closed to free
+/// memory or descriptors only if its IP address has many idle connections.
 const IDLE_MIN: Duration = Duration::from_secs(1);
-/// The same before its first request, which a busy shard may not have read yet, and which a client would not repeat.
+/// How long a connection may go without a first request before it counts as unused. It is long, because a busy shard
+/// may not have read the request yet, and a client would not repeat it.
 const SILENT_MIN: Duration = Duration::from_secs(10);
 /// A balancer that has not used a connection for this long no longer needs it.
 const POOLED_MIN: Duration = Duration::from_secs(10);
@@ -36,10 +38,10 @@ const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
 const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
 
-/// Selects which further HTTP connections may be closed when memory or descriptors run short.
+/// Selects which HTTP connections may be closed when memory or descriptors run short.
 ///
-/// Two kinds may always be closed: those that have long been unused, and those of a public address with many idle
-/// connections. The latter must have been idle for a second, because the address may be a proxy.
+/// With neither flag set, two kinds may be closed: those that have long been unused, and those from a public IP address
+/// that has many idle connections. The latter must have been idle for a second, because the address may be a proxy.
 #[derive(Clone, Copy)]
 pub(super) struct Reach {
     /// Idle connections that may belong to a balancer's pool.

@@ -24,8 +24,9 @@ const AS_TEXT: &str = "\0type t ";
 /// The prefix of a metadata entry at the end of an operation's `except` list. The entry is not a room: it encodes
 /// whether each of the operation's room names is a number or a string ([`Types`]).
 const TRAILER: &str = "\0types ";
-/// Frame flags that mark an operation's first room name as a number or a string, if no other name has a type. They
-/// avoid the `TRAILER` entry in `except`, because a 0.7.0 node does not store an event with that entry for replay.
+/// Frame flags that state whether an operation's first room name is a number (7) or a string ("7"). They are used if no
+/// other name needs a type. Types otherwise travel as an extra entry of `except`, but a 0.7.0 node does not store an
+/// event with such an entry for replay.
 const NUMBER_FLAG: u8 = 32;
 const TEXT_FLAG: u8 = 64;
 
@@ -99,8 +100,8 @@ impl Member {
         typed.into_iter().find(|it| it.mark(name).is_some_and(|mark| is_in(&mark))).unwrap_or(Member::Untyped)
     }
 
-    /// Whether an operation on the room reaches this socket, if it names the room as a number or a string (`kind`).
-    /// `None` matches both.
+    /// Whether an operation on the room reaches this socket. `kind` is whether the operation names the room as a number
+    /// or as a string. `None` matches both.
     pub(crate) fn matches(self, kind: Option<RoomType>) -> bool {
         match self {
             Member::No => false,

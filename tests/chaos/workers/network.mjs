@@ -59,7 +59,11 @@ export class Network extends Agent {
     this.#reached = { polling: new Set(), websocket: new Set() };
   }
 
-  /** The names of the nodes through which the session's transport runs. An upgrade that is under way counts for polling. @param {string} transport */
+  /**
+   * The names of the nodes that the session's requests of this transport have reached. For polling, this includes the
+   * node that has received a WebSocket upgrade.
+   * @param {string} transport
+   */
   nodesOf(transport) {
     return [...new Set([...this.#reached[transport], ...this.#reached.websocket])];
   }

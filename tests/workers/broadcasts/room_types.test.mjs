@@ -1,4 +1,5 @@
-// The rooms 7 and "7" differ, also in what the cluster stores and when a socket moves. Generated programs cover the calls.
+// The rooms 7 and "7" differ, also in what the cluster stores and when a socket moves to another worker. The tests in
+// tests/workers/programs cover ordinary joins, leaves and broadcasts with such names.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";

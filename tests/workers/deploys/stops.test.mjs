@@ -11,7 +11,10 @@ const isRefused = (port) =>
     socket.on("error", ({ code }) => resolve(code === "ECONNREFUSED"));
   });
 
-/** Starts a server that exits only after a stream and a long poll, which never end. `broken` resolves when both have failed. */
+/**
+ * Starts a server whose shutdown waits for two HTTP responses that never end: a stream and a long poll. `broken`
+ * resolves when both requests have failed.
+ */
 async function withEndlessResponses(t, signal) {
   const app = await Application.create(t);
   app.write("server.js", server(`

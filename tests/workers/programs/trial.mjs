@@ -1,6 +1,7 @@
-// `cargo xtask trial programs`: compares generated programs with stock servers. One in twenty also replaces an
-// instance. Further programs have dependent calls while an instance stalls, calls that race, or removals during a
-// partition or a long pause. The last ones have clients that join late under `--replay` and `--retain`.
+// `cargo xtask trial programs`: runs random sequences of Socket.IO calls ("programs") on Starling and on stock servers,
+// and compares the results. One program in twenty replaces an instance. Others have dependent calls while an instance
+// stalls, calls that race, or remove sockets from rooms during a partition or a long pause. A separate set checks
+// clients that join late under `--replay` and `--retain`.
 
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -40,7 +41,11 @@ async function compare(language, comparison) {
   console.log(`${language}: during a split, the third instance's events took ${median} ms in the median, and at most ${longest} ms`);
 }
 
-/** Each fault lasts 0.4 to 7.4 s, and the first programs have none. @param {string} language */
+/**
+ * Checks the stored events that late joiners receive in generated programs. Four in five batches of programs run during
+ * a fault of 0.4 to 7.4 s.
+ * @param {string} language
+ */
 async function searchPasts(language) {
   const count = Number(values.pasts ?? Math.floor(total / 2));
   if (count === 0) return;

@@ -1,4 +1,4 @@
-// `--retain` in a cluster: jobs, racing joins, and deploys that add or remove the flag.
+// `--retain` in a cluster: joins that race with events, recovery, emitters, and deploys that add or remove the flag.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

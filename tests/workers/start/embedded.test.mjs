@@ -1,4 +1,4 @@
-// A Rust program that passes its handler to Starling's command line takes the command `start`, as `starling` does.
+// A Rust program that embeds Starling's command line with its own handler supports the `start` command too.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -58,7 +58,7 @@ pub(super) enum Instances {
     Start,
     /// Three stock servers with Redis, behind a balancer with sticky sessions.
     StickyStock,
-    /// A cluster of three, behind that balancer.
+    /// A cluster of three, behind a balancer with sticky sessions.
     StickyCluster,
     /// A cluster of three, behind a round-robin balancer.
     Cluster,

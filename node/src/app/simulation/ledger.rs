@@ -16,9 +16,9 @@ use super::{
 
 /// The longest time that an event or an ack may take to reach a client that no fault affects.
 pub(super) const DELAY_MAX: Ms = 1_500;
-/// A node may need its peers' replies to learn that it has missed events of the HTTP API.
+/// The time that a node is given to notice that it has missed events of the HTTP API. It may need its peers' replies.
 const NOTICE_TIME: Ms = 3_000;
-/// A socket replaces a stalled stream within this time.
+/// The time within which a worker replaces a stalled QUIC stream to a node with a TCP socket.
 const FALLBACK_TIME: Ms = 3_000;
 /// A worker that has to link again takes a socket after two dials have timed out.
 const DIAL_FALLBACK_TIME: Ms = 7_000;

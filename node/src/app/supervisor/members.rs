@@ -30,7 +30,7 @@ pub(super) struct Member {
     pub(super) kind: Kind,
     /// Whether the application has loaded a Socket.IO adapter's package, and so may still set that adapter.
     pub(super) expects_adapter: bool,
-    /// Its reply to `settle`: whether it is ready for its signal.
+    /// The worker's reply to the control request `settle`: whether it is ready for its stop signal.
     pub(super) settled: Option<bool>,
     pub(super) drained: bool,
     pub(super) can_linger: bool,

@@ -48,7 +48,8 @@ impl Gateway {
         match message {
             HttpMessage::Get { sid, reply: to } => self.handle_get(&sid, to, now),
             HttpMessage::GetAborted { sid, lost } => {
-                // Ignore the abort if no packets were lost and the client's next poll has already arrived.
+                // The client has aborted a poll. Ignore that if no packets were lost and its next poll has already
+                // arrived.
                 let connection = self.clients.find_session(&sid).and_then(|key| self.clients.get(key));
                 let pending = connection.and_then(|connection| connection.polling.as_ref()?.poll.as_ref());
                 if !lost && pending.is_some_and(|poll| !poll.is_closed()) {

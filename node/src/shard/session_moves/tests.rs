@@ -107,7 +107,8 @@ fn a_session_that_may_rely_on_its_instance_moves_only_after_polls_have_reached_o
     let session = || Ok(Movable { may_rely_on_instance: true, ..browser() });
     let mut it = Fixture::new(session());
     assert_eq!(it.offer(), Err(RelayCause::StickyPolls));
-    // A WebSocket that reaches another node does not show that polls do, so the next session's poll is served here.
+    // Only a poll that reaches another node shows that the balancer is not sticky. The last session's WebSocket does
+    // not, so the node that holds the next session serves its poll.
     it.moves.note_ended(sid(0));
     it.moves.insert(sid(0), session(), it.now);
     assert_eq!(it.request(Arrival { is_forwarded: false, ..POLL }).try_recv(), Ok(Destination::Here));

@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// Delivers the oldest frames of a room, up to the first that waits for a marker.
+/// Delivers a room's oldest stored messages. Stops at the first that must wait for its copy on the sending worker's
+/// link (its marker), which keeps that worker's order.
 pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
     while !late_removals::holds_message(gateway, room, now)
         && let Some(Release { mut frame, only, timed_out }) =

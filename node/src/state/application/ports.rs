@@ -31,7 +31,8 @@ pub(crate) struct ApplicationPorts {
     offered: parking_lot::Mutex<Vec<Weak<Socket>>>,
 }
 
-/// One such address. A shard keeps its copy of `listener` for as long as it accepts there.
+/// An address at which the node listens for the application. A shard keeps its copy of `listener` for as long as it
+/// accepts there.
 #[derive(Clone)]
 pub(crate) struct ApplicationPort {
     pub(crate) binding: Binding,

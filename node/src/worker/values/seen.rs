@@ -63,8 +63,9 @@ impl Seen {
         self.recent_bytes + self.older_bytes
     }
 
-    /// Records that this node has received a retained event, which belongs in the hidden room `log`. Also schedules a
-    /// check that it gets stored: after a short delay, but not while the link `sender` is open.
+    /// Records that this node has received a retained event, and schedules a check that the event gets stored in the
+    /// hidden room `log`. The check waits while the link `sender` is open, because that sender retries the write
+    /// itself.
     pub(crate) fn note(&mut self, log: &RoomKey, event: EventKey, sender: Option<&Arc<Link>>, time_us: u64) {
         if self.recent_bytes >= BYTES_MAX / 2 {
             self.drop_older(time_us);

@@ -23,11 +23,14 @@ export const UNGUARDED: Findings = { digest: "", guarded: false, once: false };
 const CLASS_DEPTH = 2;
 const PLAIN_DEPTH = 8;
 /**
- * The most nested values that are hashed for one property of a handshake's request. A larger property counts as
- * different on every instance, so the session does not move.
+ * The most nested values that are hashed for one property of a handshake's request. A larger property gets a random
+ * digest. Its session then stays on its instance, because a move requires equal digests on both instances.
  */
 const VALUES_MAX = 10_000;
-/** The request properties that the digest skips: those that Node.js always sets, and those that differ by process. */
+/**
+ * The properties that are left out when instances compare what middleware has added to a handshake's request: those
+ * that Node.js always sets, and those that differ by process.
+ */
 const IGNORED = new Set([...Reflect.ownKeys(new IncomingMessage(undefined as unknown as Socket)), ...OF_PROCESS]);
 /**
  * The most request properties that get a digest each. With more, only the overall digest is sent, because the handshake

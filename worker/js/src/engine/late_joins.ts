@@ -29,7 +29,10 @@ interface Wait {
  */
 const unsettled = new Map<Work, Wait>();
 
-/** Must precede the frame that makes the socket a member. An undefined room stands for the namespace. */
+/**
+ * Announces a join to the node, which then delays the replay of the room's stored events until the joining handlers
+ * have finished. Call it before sending the join. An undefined room stands for the namespace.
+ */
 export function announceJoin(connection: Connection, namespace: string, room: string | undefined): void {
   const { link, conn, work } = connection;
   const age = performance.now() - (Handler.current?.since ?? -Infinity);

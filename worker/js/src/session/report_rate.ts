@@ -1,6 +1,6 @@
 // Limits how often a worker sends a session's state (a "report") to its backup node, which keeps a copy for recovery.
-// Reports are costly: the session's events are copied with each, and its next change must mark it as outdated on every
-// node.
+// Reports are costly: each one copies the session's events, and when the session next changes, the worker must notify
+// every node that the report is outdated.
 
 const REPORTS_PER_SECOND = 50;
 /**

@@ -63,8 +63,8 @@ struct Publisher {
     open: BTreeMap<u64, (RoomKey, Instant)>,
     /// The numbers and rooms of frames that were delivered before their markers arrived.
     early: BTreeMap<u64, RoomKey>,
-    /// The connections that have received a room's history up to a message whose marker is undelivered, each with that
-    /// room and the marker's number.
+    /// The connections that have received this worker's messages in a room's history before the link's own copies
+    /// (markers) were delivered. Each has the room, and the number up to which that room's markers must skip it.
     shown: Vec<(ConnKey, RoomKey, u64)>,
     /// For each room, the last marker that was delivered without its frame, until that frame is seen.
     unconfirmed: HashMap<RoomKey, Unconfirmed>,

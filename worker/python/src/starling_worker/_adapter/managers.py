@@ -239,7 +239,7 @@ class LocalManager(Manager):
     def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
         """Only removes the socket from the tables, as python-socketio's default manager does.
 
-        `ignore_queue` has no effect, because a message queue's manager does not pass it on.
+        `ignore_queue` is not checked: `PubSubManager.disconnect` omits that argument when it calls this method.
         """
         self.basic_disconnect(sid, namespace or "/")
 

@@ -30,7 +30,7 @@ def install(
 ) -> Callable[[], None]:
     """Patches the server to use the worker, and returns a function that undoes this.
 
-    Attaching Flask-SocketIO's test client also makes the server run without Starling.
+    If Flask-SocketIO's test client attaches to the server later, `on_test_client` is called and the patches are undone.
     """
     server, sockets = application.server, parts.sockets
     if isinstance(server.manager, (Manager, AsyncManager)):

@@ -2,8 +2,10 @@
 
 This saves the connection's own task or thread (its job), which would do nothing else.
 
-Invariant: the reader runs no handler and never waits for one. No earlier handler of the connection is running, and a
-job for its later frames starts after the new handler.
+Invariants:
+- The reader runs no handler and never waits for one.
+- The fast path is taken only while no handler of the connection is running.
+- The connection's later frames are handled only after the event's handler has been started.
 """
 
 import logging

@@ -24,8 +24,8 @@ from . import additions
 # because such objects refer to pools and caches.
 _CLASS_DEPTH = 2
 _PLAIN_DEPTH = 8
-# The most nested values that are hashed for one property of a handshake's request. A larger property counts as
-# different on every instance, so the session does not move.
+# The most nested values that are hashed for one property of a handshake's request. A larger property gets a random
+# digest. Its session then stays on its instance, because a move requires equal digests on both instances.
 _MAX_VALUES = 10_000
 # The most request properties that get a digest each. With more, only the overall digest is sent, because the handshake
 # must fit into one frame between nodes.
@@ -60,7 +60,7 @@ class Findings(NamedTuple):
     guarded: bool = False
     """Whether code of the application that can refuse a handshake, such as middleware, has seen the request."""
     once: bool = False
-    """Whether a check of the request would run only once per session without Starling, as a connect handler does."""
+    """Whether the application has its own Engine.IO connect handler, which a stock server calls once per session."""
     properties: dict[str, str] | None = None
     """A digest for each property of the request. Any difference in the overall `digest` shows in one of these."""
 

@@ -72,8 +72,8 @@ class Attempt(_Dial):
         if not direct and (carried or (not carrier and self.ticks >= _HOME_TICKS)):
             self._direct, self._due = self._open_socket(self._address), self.ticks + _CARRY_AGAIN_TICKS
         elif carrier and (is_connected or self.ticks >= self._due):
-            # Try the tunnel once more after TCP has connected: a starting node accepts TCP before it has joined its
-            # peers.
+            # Dial the tunnel through this instance's node, which is preferred to TCP. If TCP has connected, this is the
+            # last try. Earlier ones may have failed only because a starting node accepts TCP before it joins its peers.
             self._is_last_dial, self._due = is_connected, self.ticks + _CARRY_AGAIN_TICKS
             self._carried = carrier.dial(self._node, self._address)
         return None

@@ -99,7 +99,8 @@ def _note_future(handler: Handler, future: "asyncio.Future[object]", _: object) 
 
 
 def _note_timer(handler: Handler, timer: Any, loop: asyncio.AbstractEventLoop) -> None:
-    # uvloop returns a plain handle for a delay of zero. A timer that ends too late to matter does not count.
+    # Skip a timer without `when`, which uvloop returns for a delay of zero. Also skip one that fires after
+    # `BEGUN_SECONDS`, the longest time for which a handler's timers can delay a room's replay.
     if hasattr(timer, "when") and timer.when() - loop.time() <= BEGUN_SECONDS:
         handler.note(lambda: not timer.cancelled() and loop.time() < timer.when())
 

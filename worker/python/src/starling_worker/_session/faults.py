@@ -57,7 +57,7 @@ class Faults:
     def is_ignored_by_class(self, event: object, args: tuple[Any, ...]) -> bool:
         """Whether a class-based namespace has no method for the event.
 
-        It then returns `None`, just as a handler may.
+        The result of its `trigger_event` does not show this: it is `None`, which a handler may return too.
         """
         if not args or not isinstance(event, str):
             return False

@@ -4,7 +4,8 @@
 //! Invariants:
 //! - A join awaits each event name until its socket is sent an event of that name in the room, live or stored.
 //! - A join gets only retained events that were read after the socket's handlers had finished.
-//! - A connection's joins stop waiting together, so that the retained events of all its rooms arrive oldest first.
+//! - A connection's joins stop waiting together, so that the retained events of all its rooms arrive oldest first. A
+//!   timeout or a lack of memory can break that order.
 
 use std::{
     rc::Rc,
