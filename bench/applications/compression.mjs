@@ -29,8 +29,8 @@ function newText() {
 }
 
 /**
- * Sends messages to a room that has only this client, and returns the bytes of each direction as shares of the text.
- * It fails unless both directions are compressed.
+ * Sends messages to a room that has only this client. Returns the compression ratio of each direction: the bytes on
+ * the wire divided by the bytes of text. It fails unless both directions are compressed.
  * @param {import("socket.io-client").Socket} socket
  */
 async function exchange(socket) {

@@ -1,8 +1,12 @@
-//! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the final checkpoint at a stop.
-//! It also runs the scrub and the erasure.
+//! The thread that frees space (by expiry, compaction and eviction) and saves checkpoints, including the last one at a
+//! stop. It also checks the segments for damage (`scrub`), and overwrites deleted records (`erasure`).
 //!
-//! Invariant: a full store first deletes quarantined stores, then dead records, then unreadable ones, and finally its
-//! oldest readable records. Before that last step, a store in memory shortens its largest expendable rooms.
+//! Invariant: a full store frees space in this order:
+//! 1. It deletes the damaged stores that were set aside (quarantined).
+//! 2. It compacts away the records that have already left the index.
+//! 3. It removes the records that are beyond their room's retention.
+//! 4. If it is in memory, it shortens the largest rooms that `Retention::is_expendable` selects.
+//! 5. It evicts its oldest records.
 
 use std::time::Duration;
 
@@ -129,7 +133,8 @@ fn reclaim(session: &Session, trigger: Trigger, spare: u64) -> Result<bool, Faul
 /// Removes about `step` bytes of the oldest live records from the index. Returns false if there are none.
 fn evict(session: &Session, step: u64) -> Result<bool, Fault> {
     let disk = session.disk();
-    // The oldest records stay while a younger one precedes them in their room, so the cutoff may have to move on.
+    // A room loses records only from its start, so an old record stays if one that is newer than the cutoff precedes
+    // it. Advance the cutoff until something is removed.
     for steps in 1.. {
         let Some(cutoff) = disk.index()?.cutoff_for(step.saturating_mul(steps)) else { break };
         if disk.trim(cutoff, session.now_ms(), Removal::Eviction)? > 0 {

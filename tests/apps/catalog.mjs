@@ -6,10 +6,12 @@ import { fileURLToPath } from "node:url";
  * @typedef {object} Application
  * @property {string} title Its name in the manual's table.
  * @property {string[]} needs What `cargo xtask trial apps` installs: `npm FOLDER`, `python FOLDER` or `chromium`.
- * @property {boolean} [hasLines] Whether it can also be a separate worker, with the setup code from the manual.
+ * @property {boolean} [hasLines] Whether the application can also run without `starling start`, as a worker of a
+ *   separate node, with the setup code from the manual. The trial calls that the mode `line`.
  * @property {(port: number, data: string) => {command: string[], env?: Record<string, string>}} process
- * @property {string} [page] A path that it serves only once it is ready. Without one, any reply shows that.
- * @property {Record<string, string>} [settings] The node's keys that the guide requires for it in the mode `line`, as variables.
+ * @property {string} [page] A path that the application serves only once it is ready. Without one, any HTTP response
+ *   counts as ready.
+ * @property {Record<string, string>} [settings] The variables that a separate node needs for this application.
  */
 
 /** The absolute path of a file in this folder. */

@@ -31,7 +31,7 @@ _ports = _reserved_ports()
 
 
 def free_ports(count: int) -> list[int]:
-    """Consecutive free ports that no other test receives. A node derives some of its ports from the one before."""
+    """Free ports that no other test receives. They are consecutive, as a node derives some ports by adding 1."""
     ports: list[int] = []
     while len(ports) < count:
         port = next(_ports)

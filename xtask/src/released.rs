@@ -15,7 +15,7 @@ fn folder() -> PathBuf {
     run::target().join(format!("released-{LATEST}"))
 }
 
-/// Returns the folder with the files of the release.
+/// Returns the folder with the source files of the latest release.
 pub(crate) fn tree() -> Result<PathBuf> {
     let tree = folder().join("tree");
     once(&tree, |draft| {
@@ -27,7 +27,7 @@ pub(crate) fn tree() -> Result<PathBuf> {
     Ok(tree)
 }
 
-/// Returns the folder with development builds of the release's `starling` and `loadtest`.
+/// Returns the folder with debug builds of `starling` and `loadtest` from the latest release.
 pub(crate) fn programs() -> Result<PathBuf> {
     let (programs, target) = (folder().join("programs"), folder().join("target"));
     once(&programs, |draft| {
@@ -44,7 +44,7 @@ pub(crate) fn programs() -> Result<PathBuf> {
     Ok(programs)
 }
 
-/// Returns a development build of the release's server.
+/// Returns the path of a debug build of `starling` from the latest release.
 pub(crate) fn server() -> Result<PathBuf> {
     Ok(programs()?.join("starling"))
 }

@@ -42,8 +42,8 @@ impl Shedder {
         }
         let shares =
             if count == usize::MAX { vec![usize::MAX; self.remaining.len()] } else { shares(&self.remaining, count) };
-        // In an automatic rebalance, send no request to a shard whose share is 0. Such a request would make the shard
-        // rebuild its list of the connections that it may close.
+        // In an automatic rebalance, skip the shards that need not close any connection. A request to close 0 would
+        // make a shard rebuild its list of the connections that it may close.
         let is_automatic = self.motive.is_some();
         self.request(context, shares.into_iter().enumerate().filter(|(_, count)| *count > 0 || !is_automatic)).await
     }

@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 
 use crate::logging::log_limit::excerpt;
 
-/// The load balancer counts as sticky after this many WebSocket upgrades during which every request of a new session
-/// reached the session's own node.
+/// The load balancer counts as sticky once this many sessions have upgraded to a WebSocket since a request of a new
+/// session last reached a different node than its handshake did.
 const LOCAL_UPGRADES: u8 = 32;
 /// The points that a session adds to a score when one of its polls reaches another node. Each WebSocket upgrade
 /// subtracts 1. While the score exceeds this amount, the load balancer counts as not sticky for polling requests.
@@ -28,8 +28,8 @@ const EXPIRIES_MAX: u8 = 8;
 /// Session moves pause after this many in a row have failed because two nodes identified the client differently. The
 /// application then probably keeps its users in each process's memory.
 const DISAGREEMENTS_MAX: u32 = 8;
-/// The first pause of session moves. It is short, because two versions of an application can identify a client
-/// differently during a rollout. Each further pause is twice as long, up to `PAUSE_MAX`.
+/// How long the node first stops moving sessions after two nodes have repeatedly identified clients differently. It is
+/// short, because the cause may be a rollout that soon ends. Each further pause is twice as long, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// The most names of request properties that a node keeps to explain why a session could not move.

@@ -150,7 +150,8 @@ impl ReplicatedSet for Tombstones {
     }
 }
 
-/// The retention policy of rooms, with deleted and withheld history excluded.
+/// The configured retention of rooms, with two further limits. Deleted history is not kept. Old events that other
+/// instances may have erased while this one was down (`withheld`) are kept, but hidden from clients.
 #[derive(Debug)]
 pub(crate) struct RoomRetention {
     pub(crate) live: SharedSettings,

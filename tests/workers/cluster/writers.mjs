@@ -1,4 +1,5 @@
-// An application that confirms each message with its number, and counts it only after that emit.
+// An application that replies to each `say` event with the socket's message count. It stores the new count in
+// `socket.data` only after it has emitted the reply.
 
 import { Server } from "socket.io";
 

@@ -208,7 +208,7 @@ describe("on three instances", () => {
   const legend = (title, label, value) => `${chart(title)} li:has-text("${label}") span:text-is("${value}")`;
   const visit = (context, options) => open(context, instances[0].admin[1], options);
 
-  /** Resolves to the headlines of a chart's points, newest first. */
+  /** Selects each point of a chart by keyboard, and resolves to the totals that its heading shows, newest first. */
   const headlines = (page, title) => page.locator(chart(title)).evaluate(async (card) => {
     const seen = new Map();
     for (let size = -1; size < seen.size; ) {

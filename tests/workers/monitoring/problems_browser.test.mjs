@@ -1,4 +1,5 @@
-// The node's list of problems in `starling status`, the console and the metric: each row of its table, and real faults.
+// Tests how `starling status`, the console and the metric `starling_problems` show a node's problems: for each case in
+// `node/src/api/status/problems/table.json`, and for real faults.
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";

@@ -1,8 +1,9 @@
-// A partition or a long pause of one instance, which many programs share, and the events that their users may receive
-// during it.
+// Lets generated test programs run during a partition or a long pause of one instance, and checks which events their
+// clients ("users") receive. Many programs run at once and share one fault.
 //
-// A "turn" is one call of a program. The stock servers make the same calls one by one and without the fault, because
-// Redis gives them one order anyway.
+// A program is a list of Socket.IO server calls ("turns"), such as an emit or a join. The expected results come from
+// stock Socket.IO servers. Those make the calls one by one and without the fault, because Redis gives them one order
+// anyway.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { INSTANCES } from "./values.mjs";
@@ -27,11 +28,11 @@ const LINK_OUTLASTS_MS = 2500;
  */
 const outlastsJobs = ({ kind, ms }) => kind !== "split" || ms > 3000;
 
-/** One fault on one deployment. It begins when all programs are ready for it. */
+/** A partition or a pause of one instance. It begins when all test programs that share it have called `join`. */
 export class Outage {
   /**
-   * During a `split` between two instances: for each call by the third instance, the milliseconds until its effects
-   * have reached the faulty instance.
+   * Measured while the faulty instance is cut off from only one of its two peers (`split`): for each Socket.IO call on
+   * the other peer, the milliseconds until its effects have reached the faulty instance.
    * @type {number[]}
    */
   delays = [];
@@ -46,7 +47,10 @@ export class Outage {
     this.ended = this.begun.then((end) => sleep(fault.ms).then(end));
   }
 
-  /** Resolves when a program may begin its calls. The programs begin one after another, in the first half of the fault. */
+  /**
+   * Waits until all test programs have called this, which starts the fault. Each then waits for a different time, so
+   * that their starts are spread over the first half of the fault.
+   */
   async join() {
     const place = --this.#missing;
     if (place === 0) this.#begin();
@@ -56,7 +60,8 @@ export class Outage {
 }
 
 /**
- * Assigns each call to a running instance, and drops the calls of the faulty instance's users.
+ * Adapts a test program so that none of its Socket.IO calls is made on the faulty instance. Calls on the sockets of
+ * that instance's clients are dropped, and calls that belong to no client are spread over the other two instances.
  * @param {Program} program @param {Fault} fault @returns {Program}
  */
 export function around({ users, steps }, fault) {
@@ -92,9 +97,9 @@ export function faultOf(stock, actual, mayBeLost) {
 }
 
 /**
- * Whether a user may be disconnected although its rooms stay the same, because its process runs on another instance
- * than its connection. A long fault can end the link between the two. Also, a leave by the user's own process can close
- * the connection if it arrives late, even if it changes no room.
+ * Whether a client (`user`) may be disconnected although its rooms stay the same, because its worker runs on another
+ * instance than the node that holds its connection. A long fault can end the link between that worker and that node.
+ * Also, a leave by that worker can close the connection if it reaches the node late, even if it changes no room.
  * @param {Program} program @param {Fault} fault @param {number} user @param {number} node the instance of its connection
  */
 export function mayLoseRemote({ users, steps }, fault, user, node) {

@@ -1,4 +1,5 @@
-// A few generated programs for `--replay` and `--retain`. `cargo xtask trial programs` runs many more, and longer faults.
+// Tests `--replay` and `--retain` with a few random sequences of emits and late joins. `cargo xtask trial programs`
+// runs many more sequences, and longer faults.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -45,7 +45,11 @@ export class Session {
   /** @type {Map<string, string>} for each socket id, a name that is the same in all deployments */
   #names = new Map();
 
-  /** @param {import("./deployment.mjs").Deployment} deployment @param {number} lane Only lane 0 can replace, stall or block an instance. */
+  /**
+   * @param {import("./deployment.mjs").Deployment} deployment
+   * @param {number} lane The index of this test program among those that run at once, each in its own namespaces. Only
+   *   lane 0 can replace, stall or block an instance.
+   */
   constructor(deployment, lane) {
     this.#lane = lane;
     this.#deployment = deployment;

@@ -9,13 +9,19 @@ export const RETAIN = ["--retain", "score", "--retain", "clock"];
 export const range = (count, first = 0) => Array.from({ length: count }, (_, index) => first + index);
 export const beside = (path) => fileURLToPath(new URL(path, import.meta.url));
 
-/** The step that broadcasts `text`. Without a room it goes to the whole namespace. */
+/** A command for `Page.do`: the server broadcasts the event `text` to a room, or else to the whole namespace. */
 export const text = (value, room = null, except = null) => ["emit", "text", value, room, except];
 
-/** The step that broadcasts `text` to all but its sender. @param {unknown} value @param {string | null} [room] */
+/**
+ * A command for `Page.do`: the server broadcasts the event `text` to all but the client that sent the command.
+ * @param {unknown} value @param {string | null} [room]
+ */
 export const toOthers = (value, room = null) => ["others", "text", value, room];
 
-/** The step that broadcasts `score`. @param {unknown} value @param {string | null} [room] */
+/**
+ * A command for `Page.do`: the server broadcasts the event `score`.
+ * @param {unknown} value @param {string | null} [room]
+ */
 export const score = (value, room = null) => ["emit", "score", value, room, null];
 
 export function serviceOf(language, release, options) {

@@ -113,7 +113,8 @@ describe("retained events", { concurrency: true }, () => {
       assert.equal(code, 0, output);
       return JSON.parse(stdout);
     };
-    // The HTTP API's event is also in its room's own history.
+    // Room `b` counts two events, because a publish over the HTTP API is stored both as the room's retained event and
+    // in its ordinary history.
     const listed = async () => (await history(second, "list")).rooms.filter(({ room }) => !room.startsWith("marker")).map(({ room, events, retained }) => `${room} ${events} ${retained.toSorted()}`);
     assert.deepEqual([await valuesOf(second, "a"), await listed()], [["2:0"], ["a 2 clock,score", "b 2 score"]]);
     const backup = join(freshFolder(), "backup");

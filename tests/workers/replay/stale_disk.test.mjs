@@ -1,4 +1,4 @@
-// An instance whose disk may have missed an erasure withholds its old events.
+// An instance hides its old stored events from clients if `starling history erase` may have run while it was down.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -24,7 +24,8 @@ async function staleAlone(t) {
   const [killed, survivor] = await service.addMany(2);
   await service.healthy();
   await say(killed, "old");
-  // A graceful stop writes the events to the disk. The restart beside a running peer withholds nothing.
+  // Restart gracefully, so that the events are on the disk before the kill. Clients still get them after this restart,
+  // because the other instance is running and can report any erasure.
   const written = await service.restart(killed);
   await service.healthy();
   assert.deepEqual(await late(written), ROOMS.map(() => ["old"]));

@@ -1,4 +1,4 @@
-// Which process and which of its servers become the worker, and what a visitor cannot choose.
+// Tests which of an application's processes and servers becomes the worker, and that no client can forge its address.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -42,7 +42,8 @@ describe("the servers of starling start", { concurrency: 3 }, () => {
       }`);
     release("one");
     await app.start(["--adapter", "replace", "node", "server.js"]).serving();
-    // The loop below adds a client in each iteration, so it must not start while a child or the observer is missing.
+    // Wait until both child processes are workers and the client `first` is connected. The last wait below connects a
+    // new client at each attempt, and cannot succeed before then.
     const workers = async () => (await (await fetch(`${app.admin[1]}/api/workers`)).json()).nodes[0].workers;
     await app.until(async () => (await workers()).filter(({ state }) => state === "active").length === 2);
     const first = app.client({ transports: ["polling"] });

@@ -39,7 +39,10 @@ export function clusterOf({ port }) {
   return { STARLING_CLUSTER: address, STARLING_CLUSTER__MESH_LISTEN: address, STARLING_SECRET: randomBytes(32).toString("hex") };
 }
 
-/** Waits for the refusal of a start that has not served. @param {RegExp} reason That of the last line. */
+/**
+ * Asserts that `starling start` exits with an error, and that the application has never served.
+ * @param {RegExp} reason Must match the last line of the output.
+ */
 export async function refused(app, reason) {
   await app.until(() => app.child.exitCode !== null);
   assert.notEqual(await app.exited, 0);

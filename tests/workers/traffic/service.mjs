@@ -49,8 +49,9 @@ export async function crowd(app, count, options = {}) {
 }
 
 /**
- * Opens connections from one address and leaves them open. Each sends `request` or the result of calling it, and has its
- * `status` unless it was closed first or `awaitsResponse` is false.
+ * Opens connections from one address and leaves them open. Each sends `request`, or its result if it is a function. A
+ * socket's `status` is the HTTP status of its response. It may be missing if the connection was closed first, or if
+ * `awaitsResponse` is false.
  * @param {Application} app
  * @param {{ count: number, from: string, request: string | (() => string), awaitsResponse?: boolean }} options
  * @returns {Promise<(net.Socket & { status?: number })[]>}

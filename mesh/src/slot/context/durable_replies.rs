@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A shard has at most one request for the store's confirmation pending per `WriteStage`, for all its slots. The
 //!   replies that are held meanwhile share the next request.
-//! - A confirmation holds one reply per publish, however often that is resent, so the publishers' queues bound it.
+//! - A resent publish adds no second reply to the same request. The publishers' queue limits therefore also bound the
+//!   number of held replies.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
 //! Chooses where `starling start` keeps its store, unless the operator has configured that. The *private folder* is a
 //! folder for this application and command in the user's state directory.
 //!
-//! | The start has | Its store |
-//! |---|---|
-//! | History, or a setting that needs a disk | The private folder, or else the start is refused |
-//! | A configuration file, or unexpired events of an earlier start | The private folder, or else memory |
-//! | Neither | Memory |
+//! | Condition | Store | If the private folder is unavailable |
+//! |---|---|---|
+//! | History is on, or a setting needs a disk | The private folder | The start is refused |
+//! | There is a configuration file, or an earlier start left unexpired events | The private folder | Memory |
+//! | Otherwise | Memory | Memory |
 //!
 //! Invariant: a folder is deleted only if no process uses it, and all its events have expired.
 

@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - One stamp covers all frames of one read from the worker's link, because the worker wrote them before that read.
-//! - Other senders' stamps name the worker's operations only after those have been stamped themselves.
+//! - An operation of this worker gets its own stamp before another sender's stamp can list it. Two operations
+//!   therefore never wait for each other.
 
 use crate::worker::{
     causes::{Causes, Stamp, Version},

@@ -196,8 +196,8 @@ impl Gateway {
         match (request, history) {
             (ValueRequest::Read(read), _) => retainer::complete(self, read, history, clock::now()),
             (ValueRequest::Check(log), Some(history)) => value_writer::complete_check(self, log, history, clock::now()),
-            // Ignore a failed check, because it is repeated later. A write that only stores an idempotency key is not
-            // retried, so its outcome is ignored too.
+            // Ignore a failed read that checks whether the retained event is stored, because it is repeated later.
+            // A write that only stores an idempotency key is never retried, so its outcome is ignored too.
             (ValueRequest::Check(_), None) | (ValueRequest::Key(_), _) => {}
             (ValueRequest::Write(log), _) => {
                 let result = if let Answer::Published(result) = answer { *result } else { Err(Refusal::Internal) };

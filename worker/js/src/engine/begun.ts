@@ -82,8 +82,9 @@ export class Handler {
   }
 
   /**
-   * Calls the listener, and records the promises and timers that it creates, because it may start an authorization
-   * check before it joins a room. Recording is skipped if earlier handlers of this event have never joined a room.
+   * Calls the listener, and records the promises and timers that it creates. If it joins a room, the replay of that
+   * room's stored events waits for them, as one may be an authorization check. Recording is skipped if this event has
+   * been handled before, and no handler of it has ever joined a room.
    */
   run<T>(call: () => T): T {
     if (hasJoined.get(this.#event) === false) return current.run(this, call);

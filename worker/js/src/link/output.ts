@@ -1,4 +1,4 @@
-// Collects the frames for one socket, so that they share a write.
+// Collects the frames for the link to one node, so that they share a write.
 //
 // Invariant: frames are written in order. In a long event-loop iteration they are written between its callbacks, so
 // that a finished reply does not wait for the handlers of other clients.
@@ -21,7 +21,7 @@ export function holdMs(nodes: number): number {
 
 export class Output {
   static readonly #waiting = new Set<Output>();
-  /** When the current event-loop iteration began, or when it last wrote to the sockets. */
+  /** When the current event-loop iteration began, or when it last wrote to the links. */
   static #since: number | undefined;
   static #isCheckQueued = false;
 
@@ -30,7 +30,7 @@ export class Output {
     Output.#since ??= performance.now();
   }
 
-  /** Writes the frames that are due on all sockets, at most once per write interval. */
+  /** Writes the frames that are due on all links, at most once per `WRITE_INTERVAL_MS`. */
   static writeDue(this: void): void {
     Output.#isCheckQueued = false;
     if (Output.#waiting.size === 0) return;

@@ -32,7 +32,10 @@ export interface Run {
   readonly obstacle?: string | undefined;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
   isPackageLoaded: boolean;
-  /** Whether the application has no adapter that Starling bypasses, and has not called `useStarling`. */
+  /**
+   * Whether the application runs as a worker but uses nothing of Starling: it has not called `useStarling`, and has no
+   * Socket.IO adapter whose broadcasts Starling carries instead.
+   */
   isPlain: boolean;
   /** Whether the process has received SIGTERM or SIGINT. */
   hasStopSignal?: boolean;

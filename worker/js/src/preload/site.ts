@@ -220,8 +220,8 @@ export class Site {
     if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
     if (!server.listening) return;
     if (this.handoff.isSticky(server)) await this.#decide(() => this.#holdForChildren(binding));
-    // Decide a little later, because on `listening` the application may attach Socket.IO, or close a server that only
-    // tested the port.
+    // Treat this as a server without Socket.IO only a little later, because on `listening` the application may still
+    // attach Socket.IO, or close a server that only tested the port.
     void nextTurn().then(() => this.#decide(() => this.#considerOther(binding, distributes)));
   }
 
@@ -410,8 +410,8 @@ export class Site {
 
   /**
    * Lets an HTTP server keep its own port, because the node has taken over another server's address. If the worker's
-   * Socket.IO server is attached to it, its clients are relayed to the node. Otherwise its Socket.IO server is checked
-   * as a second one that runs without Starling.
+   * Socket.IO server is attached to it, its clients are relayed to the node. Any other Socket.IO server on it runs
+   * without Starling, and is reported if it would miss broadcasts or have its rooms split between processes.
    */
   async #standBy(server: NetServer): Promise<void> {
     const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];

@@ -45,8 +45,9 @@ pub(crate) fn holds_message(gateway: &mut impl Host, room: &RoomKey, now: Instan
     false
 }
 
-/// Closes the connections that the overdue bulk joins, leaves and disconnects of the worker or emitter feed `source`
-/// would change. If `removals` is `None`, those are unknown, and all of the workers' connections here are closed.
+/// Closes the connections that the bulk joins, leaves and disconnects in `removals` would change, because this node has
+/// timed out waiting for them. `source` identifies their sender: a worker, or one node's emitters. If `removals` is
+/// `None`, the operations are unknown, so every connection of this shard that a worker serves is closed.
 ///
 /// It is enough to test each operation against the sockets' present rooms, because a socket has exactly those rooms
 /// until the first operation that changes it.
@@ -63,14 +64,16 @@ pub(crate) fn handle_overdue(gateway: &mut impl Host, source: u64, removals: Opt
     close(gateway, concerned, now);
 }
 
-/// Closes the connections that another worker's or emitter's overdue bulk operation would now change, because `bulk`
-/// has changed the members of a room that the overdue operation names. Call it after applying `bulk`.
+/// Call it after applying `bulk`. This node may have timed out waiting for an earlier bulk operation of another worker
+/// or emitter. If `bulk` has changed the members of a room that the earlier operation names, this closes the
+/// connections that the earlier one would now change, because the two would take effect in the wrong order.
 pub(crate) fn close_after_bulk(gateway: &mut impl Host, sender: &Link, bulk: &Bulk, now: Instant) {
     close_overtaken(gateway, sender, ChangedRooms::from(bulk), |_| true, now);
 }
 
-/// Closes the connections that another worker's overdue bulk join would add to one of the rooms in `left`, because that
-/// join would undo the leave. Call it after a worker has removed one of its own sockets from those rooms.
+/// Call it after a worker has removed one of its own sockets from the rooms in `left`. This node may have timed out
+/// waiting for another sender's earlier bulk join to one of those rooms. This closes the connections that such a join
+/// would change, because its late arrival could undo the leave.
 pub(crate) fn close_after_leave(gateway: &mut impl Host, sender: &Link, left: ChangedRooms<'_>, now: Instant) {
     let would_undo = |bulk: &Bulk| matches!(&bulk.action, BulkAction::Membership(Change::Join(rooms)) if rooms.iter().any(|it| left.rooms.contains(it)));
     close_overtaken(gateway, sender, left, would_undo, now);

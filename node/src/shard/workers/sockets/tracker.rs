@@ -185,8 +185,8 @@ impl<'a, G: Host> Tracker<'a, G> {
         if let Some(Position { lineage, .. }) =
             before.filter(|_| self.gateway.env().settings.policy.is_replay_room(&room))
         {
-            // Save each member's last offset of the old epoch as a bookmark, because the token is about to drop it. A
-            // replay after a reconnect needs it to omit the events that the client has.
+            // The room has a new epoch, so its members' recovery tokens are about to drop their offsets in the old one.
+            // Save those as bookmarks, so that a replay after a reconnect omits the events that the client already has.
             self.update_members(id, |Session { positions, .. }| {
                 if let Some(n) = positions.at(room_hash(&room, lineage)) {
                     shown::set_bookmark(positions, &room, Position { lineage, n });

@@ -44,8 +44,8 @@ from .restorer import Restorer
 from .shortcut import pass_event
 from .steps import SERVER_DISCONNECT, Calls, Steps
 
-# After a client has reconnected elsewhere, how long to wait for its old connection's last packets before giving up its
-# session. It must stay below the 2 s that a node waits for the worker to confirm that (`EVICTED`).
+# When a client has reconnected elsewhere, how long this worker waits for the old connection's last packets before it
+# gives up the client's session. It must stay below the 2 s for which the node waits for the worker's `EVICTED` reply.
 _EVICTION_SECONDS = 0.75
 _TRANSPORT_CLOSE = "transport close"
 
@@ -156,7 +156,8 @@ class Dispatcher:
         connections = list(self._open.get(link, {}).values())
         if link.failure and link.failure.code == "closed":
             # This worker closed the link, so the node is still running and completes the moves to other workers. Drop
-            # the snapshots, so that no disconnect handler runs again.
+            # the moving connections' snapshots: with one, `Closed` would run the disconnect handlers of sockets that
+            # continue on another worker.
             for connection in connections:
                 connection.snapshot = None
         jobs = [job for each in connections for job in self._enqueue(each, Closed(each.conn, _TRANSPORT_CLOSE))]
@@ -208,8 +209,8 @@ class Dispatcher:
             with self._lock:
                 self._sockets.sessions.touch(connection)
                 self._sockets.sessions.save_after_handlers(connection)
-                # Release the connection to another worker only when the inbox is empty, so that late acks are handled
-                # here.
+                # If the node has requested this connection's move to another worker (`release`), handle all queued
+                # frames first, so that late acks still reach their callbacks here.
                 frame = connection.inbox.popleft() if connection.inbox else None
                 if frame is None and (connection.release is None or connection.closing):
                     self._end_job(connection)

@@ -10,7 +10,8 @@ from typing import Any
 from .._wire import state
 from .._wire.environ import AIOHTTP, SCOPE
 
-# The entries that are not saved: those of a server or a router, and copies of the request's target and headers.
+# The keys of an environ or ASGI scope that are not saved for a client's move to another worker: those of the HTTP
+# server or a router, and copies of the request's target and headers.
 _SERVER_PREFIXES = ("wsgi.", "asgi.", "werkzeug.", "gunicorn.", "eventlet.", "starlette.", "fastapi", "starling.")
 _SERVER_KEYS = {AIOHTTP, "RAW_URI", "REQUEST_URI", "headers_raw", "headers", "state", "extensions", "asgi"}
 _ROUTER_KEYS = {"app", "router", "route", "endpoint"}
@@ -28,7 +29,7 @@ def encode(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
 def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
     """The changed entries and the removed keys of an environ, and of nested parts such as the ASGI scope.
 
-    Raises `ValueError` for any other kind of change.
+    Raises `ValueError` if an aiohttp request has a custom attribute, because only its items can be saved.
     """
     saved: dict[str, Any] = {}
     old_parts = _parts(before)

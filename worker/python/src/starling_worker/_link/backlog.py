@@ -17,8 +17,8 @@ _MAX_BYTES = 32 << 20
 _SEGMENT_BYTES = 64 << 10
 # How long operations are kept for a node that has no link: 30 s of the worker's running time.
 _ABSENT_TICKS = 120
-# For how long (5 min) after it stops keeping operations for a node without a link the worker still records which rooms
-# the dropped operations addressed. If the node reconnects, it then closes only those rooms' connections.
+# Once the worker stops keeping operations for an unlinked node, it still records for this long (5 min) which rooms the
+# dropped operations addressed. If the node reconnects, it can then close just the connections in those rooms.
 _RECORD_TICKS = 1200
 _MAX_NOTICE_BYTES = 4 << 20
 # The worker requests confirmations of its operations only once a second, because each wakes it and the nodes. While the
@@ -32,9 +32,9 @@ class Mark(NamedTuple):
 
     last: int = 0
     shared: int = 0
-    """The sequence number of the last operation that every node records, unlike an emit to one socket."""
+    """The sequence number of the last operation for all nodes, except broadcasts with an ack."""
     visible: int = 0
-    """The number of the last operation that a connected client of another worker could miss."""
+    """The sequence number of the last broadcast or bulk operation, whose loss can affect other workers' clients."""
 
 
 @dataclass(slots=True)
@@ -61,7 +61,10 @@ class Backlog:
 
     @property
     def is_intact(self) -> bool:
-        """Whether some node can still be sent every unconfirmed operation that its clients could miss."""
+        """Whether, for at least one node, the backlog has every broadcast and bulk operation that it has not confirmed.
+
+        Nodes that have had no link for more than `_ABSENT_TICKS` do not count.
+        """
         return any(each.confirmed.last >= self._dropped.visible for each in self._awaited())
 
     @property
@@ -119,9 +122,11 @@ class Backlog:
     def linked(self, node: object, dialed: Mark, stamp: bytes = b"") -> tuple[Json, bytes]:
         """Returns the `backlog` field of a new link's `HELLO`, and the unconfirmed frames to resend after it.
 
-        `dialed` is the position at which the link was created: later frames are in its buffer already. `stamp` is an
-        `AFTER` frame, which lists the other workers' bulk operations that the node must apply first. It is sent if the
-        backlog has dropped frames that the node lacks, as those may have included earlier `AFTER` frames.
+        `dialed` has the worker's sequence numbers from when the link was created. Later operations are not resent,
+        because they are already in the link's output buffer.
+
+        `stamp` is an `AFTER` frame, which lists the other workers' bulk operations that the node must apply first. It
+        is sent if the backlog has dropped frames that the node lacks, as those may have included `AFTER` frames.
         """
         confirmed, dropped = self._confirmed_by(node), min(self._dropped, dialed)
         self._receivers[node] = _Receiver(confirmed, math.inf)
@@ -139,7 +144,7 @@ class Backlog:
         self._receivers[node] = _Receiver(self._confirmed_by(node), self._ticks + _ABSENT_TICKS)
 
     def can_resend(self, node: object) -> bool:
-        """Whether the backlog still has every operation that the node has not confirmed."""
+        """Whether the backlog still has every broadcast and bulk operation that the node has not confirmed."""
         self.seal()
         return self._dropped.visible <= self._confirmed_by(node).last
 
@@ -159,7 +164,7 @@ class Backlog:
         self.seal()
 
     def _is_missed(self, end: Mark) -> bool:
-        """Whether a node that may still reconnect has not confirmed the operations up to `end`.
+        """Whether a node that may still reconnect has not confirmed all broadcasts and bulk operations up to `end`.
 
         While the worker has at most one link, it may itself be partitioned, so it expects every node to reconnect.
         """

@@ -1,7 +1,7 @@
 """Limits how often a worker sends a session's state (a "report") to its backup node, which keeps a copy for recovery.
 
-Reports are costly: the session's events are copied with each, and its next change must mark it as outdated on every
-node.
+Reports are costly. Each also copies the session's new events to the backup node. At the session's next change, the
+worker must then notify every node that the report is outdated.
 """
 
 _REPORTS_PER_SECOND = 50

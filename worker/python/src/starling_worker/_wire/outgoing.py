@@ -232,8 +232,8 @@ def park(namespace: str, sid: str, claim: int, last: int, changes: int, state: b
 def report(sid: str, serial: int, quiet: bool, counts: tuple[int, int, int], state: bytes | None, busy: bool) -> bytes:
     """Encodes a session's state for its backup node. Unless `quiet` is set, it marks the backup as outdated instead.
 
-    `counts` are the session's claim number, its last emit's sequence number, and its number of room changes. Without
-    `state`, the node keeps the previous state.
+    `counts` are the session's claim number (which rises each time that its client recovers it), its last emit's
+    sequence number, and its number of room changes. Without `state`, the node keeps the previous state.
     """
     claim, last, changes = counts
     flags = (_QUIET if quiet else 0) | (0 if state is None else _WITH_STATE) | (_BUSY if busy else 0)

@@ -1,8 +1,9 @@
 """Decides which broadcasts the nodes store. The nodes' settings can differ during a rolling deploy.
 
-A room has a history if any node's settings give it one, because the new code may already use it. An event is stored for
-replay to joining sockets only if all nodes list its name, because a node that does not list it would not recognize its
-clients when they reconnect. The same rule applies to retained events, which nodes store separately.
+A room has a history if any node's settings give it one, because the new release of the application may already use it.
+An event is stored for replay to joining sockets only if all nodes list its name. A node without that setting could not
+work out which stored events a reconnecting client already has. The same rule applies to retained events, which nodes
+store separately.
 """
 
 import re
