@@ -13,8 +13,8 @@ use crate::{pipe::PIPES, windows::STREAMS};
 
 /// The limit of a new link.
 pub(crate) const INITIAL: u32 = 256;
-/// The limit on a peer's concurrent QUIC streams. It has room for [`PIPES`] pipes (application byte streams), all
-/// [`crate::Stream`]s, and 16 more streams for requests.
+/// The most concurrent QUIC streams that a peer may open, unless `allow_pipes` adds more. It has room for [`PIPES`]
+/// pipes (application byte streams), all [`crate::Stream`]s, and 16 more streams for requests.
 #[expect(clippy::cast_possible_truncation, reason = "a few thousand")]
 const MAX: u32 = (PIPES + STREAMS) as u32 + 16;
 

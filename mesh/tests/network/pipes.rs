@@ -123,7 +123,7 @@ fn opening_fails_immediately_without_a_link_or_capacity() {
 fn the_windows_of_a_link_grow_with_its_long_lived_pipes() {
     const PIPES: usize = 12_000;
     let nodes = two();
-    // Together, the unread bytes exceed the windows of a new link.
+    // Each pipe gets 1 KiB that is never read. The total exceeds a new link's QUIC flow control windows.
     let open = async || {
         let pipe = nodes[0].mesh.open_pipe(NodeId(1), PipeUse::LongLived, Bytes::new()).await.unwrap();
         pipe.send(vec![0; 1_024].into()).await.unwrap();

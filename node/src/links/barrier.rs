@@ -21,8 +21,8 @@ const BURST_MICROS: u64 = 1_000_000;
 /// reason is that even a short wait ends a batch: unlimited short waits would make a long loop of joins and emits five
 /// times slower.
 const CHARGE_MIN: Duration = Duration::from_millis(1);
-/// Each wait for the shards counts as at most this long, so that a stall of this node does not use up the link's time
-/// budget.
+/// A link may spend only a share of its time waiting for the shards to apply its bulk operations. One wait counts as at
+/// most this long, so that a single stall of this node does not use up that share.
 const CHARGE_MAX: Duration = Duration::from_millis(50);
 
 /// Decides whether one link waits for the shards to apply its bulk joins, leaves and disconnects before its next

@@ -150,8 +150,8 @@ impl<'a> Batches<'a> {
     pub(super) async fn take_share(&mut self, budget: &Budget, amount: usize) -> Share {
         if !budget.has(amount) {
             self.flush().await;
-            // Waiting for the budget can take as long as a failover. Mark this link as idle, so that links which depend
-            // on its operations time out soon.
+            // The wait below can last as long as a failover, so mark this link as idle. Other links that wait for its
+            // bulk operations give up soon if it is idle, but only after seconds if it is busy.
             self.sender.set_busy(false);
         }
         budget.take(amount).await

@@ -3,7 +3,8 @@
 //! Every node notes that it has received such a broadcast. One node, which the worker or emitter chooses, also stores
 //! it for each of its rooms, or deletes the rooms' retained events.
 //!
-//! Invariant: these writes use no budget of their link, so a room's owner that does not reply delays no command.
+//! Invariant: pending writes count against one limit for the whole node (`PENDING_BYTES`), not against their link's
+//! limits. Until that is reached, a room's owner node that does not reply delays none of the link's commands.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,8 +38,8 @@ const EXCEPT_MAX: usize = 200;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CHECKS_MAX: usize = 512;
 
-/// Periodically makes the shards check that the retained events which this node has received were also stored, where
-/// the write may have been lost. Never returns.
+/// Periodically finds the retained events that this node has received but whose write to the store may have been lost,
+/// and makes the shards look for them in the store. Never returns.
 pub(crate) async fn watch(context: &Context) {
     if context.settings().config.replay.retain.is_empty() {
         return std::future::pending().await;
@@ -102,8 +103,8 @@ impl<'a> Retaining<'a> {
         self.store(targets.into_iter().map(|target| (target, stamp)), broadcast, is_value, batches).await;
     }
 
-    /// Stores an emitter's plain broadcast as the retained event of its rooms, after this node has delivered it. A
-    /// broadcast with exceptions deletes their retained event instead.
+    /// Stores an emitter's broadcast as the retained event of its rooms, after this node has delivered it. If its
+    /// `except` list is not empty, deletes their retained event instead.
     pub(super) async fn retain_emitted(&self, broadcast: &Broadcast, batches: &mut Batches<'_>) {
         let event = EventKey::of_content(broadcast.packet.frames());
         let stamped = |target| self.stamp_of_earlier(&target, event).map(|stamp| (target, stamp));

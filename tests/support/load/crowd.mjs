@@ -46,7 +46,8 @@ export class Crowd {
   async connect(perSecond) {
     let connecting = 0;
     for (const member of this.members.filter(({ socket }) => !socket.connected)) {
-      // At fixed intervals, round robin could send each handshake and its upgrade to the same instance.
+      // Pause for a random time. With a fixed one, a round-robin load balancer could send each handshake and its
+      // upgrade to the same instance, like sticky sessions.
       await pause((Math.random() * 2000) / perSecond);
       await until(() => connecting < CONNECTING_MAX, WAIT_MS, () => "replies to new clients");
       const began = performance.now();
@@ -54,7 +55,7 @@ export class Crowd {
       member.socket.once("connect", () => (member.connectMs = performance.now() - began));
       void new Promise((resolve) => member.socket.once("connect", resolve).once("connect_error", resolve).connect()).then(() => (connecting -= 1));
     }
-    // The result reports the members that have not upgraded by then.
+    // Ignore a timeout: the returned count shows whether some clients have not upgraded to a WebSocket.
     await until(() => this.members.every(({ socket }) => hasWebSocket(socket)), UPGRADE_MS, () => "").catch(() => {});
     return this.members.filter(({ socket }) => hasWebSocket(socket)).length;
   }
@@ -87,7 +88,11 @@ export class Crowd {
     await until(() => deliveries === 0, WAIT_MS, () => `${deliveries} deliveries`);
   }
 
-  /** Stops an instance, and counts its own users and all that are disconnected. @param {import("../service/service.mjs").Service} service */
+  /**
+   * Stops the last instance. Returns how many clients it had (`own`), and how many clients of any instance have been
+   * disconnected.
+   * @param {import("../service/service.mjs").Service} service
+   */
   async removeInstance(service) {
     const instance = service.instances.at(-1);
     const own = this.members.filter(({ worker }) => worker === instance.machine.name).length;

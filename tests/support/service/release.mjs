@@ -16,7 +16,8 @@ import { installed } from "../installed.mjs";
  */
 
 /**
- * The steps from stock servers with Redis to a cluster without it. `words` follow `starling`.
+ * The steps of a migration from stock servers with Redis to a cluster without it. `words` are the arguments of the
+ * `starling` command that runs the application.
  * @satisfies {Record<string, { words?: string[], hasRedis?: boolean, isClustered?: boolean }>}
  */
 export const MODES = {

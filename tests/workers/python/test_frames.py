@@ -1,4 +1,4 @@
-"""The frames that the core sends to nodes, without I/O."""
+"""Tests, without I/O, the frames that the Python worker sends to nodes."""
 
 import threading
 import time
@@ -90,7 +90,10 @@ def test_hello_has_every_key_that_a_node_of_0_7_0_reads():
 
 
 def test_supervised_profile_states_that_it_replays_handshakes():
-    """Otherwise a node of 0.7.0 checks the origins itself, in the application's place."""
+    """`replays` means that the worker passes handshakes through the application's HTTP server.
+
+    Without that key, a node of 0.7.0 checks the origins itself, in the application's place.
+    """
     site = SimpleNamespace(role=Role.SERVING, path="socket.io", replays=True, has_peer=False, http_port=None)
     application = Application.inspect(socketio.Server(async_mode="threading"))
     assert Profiler(application, replace(OPTIONS, supervised=True), site, lambda: False).profile()["replays"] is True

@@ -56,7 +56,7 @@ for (const language of LANGUAGES) {
       const rooms = ["left", "right"];
       await send(...rooms.map((room) => text(`old ${room}`, room)));
       const page = await Page.open(one);
-      // The handler of the second join runs on after the first room's replay.
+      // A replay waits for the handler that joined. The second handler sleeps, so "left" is replayed before "right".
       await page.do(["join", "left"], text("slip left", "left"));
       await page.do(["join", "right"], text("slip right", "right"), ["emit", "withdrawn", "both", rooms, null], ["sleep", 600]);
       await page.shown("right");

@@ -171,7 +171,7 @@ describe("a malformed packet", () => {
       });
       const url = `${nodes[0].url}/socket.io/?EIO=4&transport=polling`;
       const { sid } = JSON.parse((await (await fetch(url)).text()).slice(1));
-      // The DISCONNECT waits for the middleware.
+      // The slow middleware delays CONNECT (40), so DISCONNECT (41) is still queued when the malformed packet arrives.
       for (const body of ["40", "41", malformed]) await fetch(`${url}&sid=${sid}`, { method: "POST", body });
       await fetch(`${url}&sid=${sid}`);
       await eventually(() => reasons.length > 0);

@@ -71,7 +71,10 @@ export class Application {
     writeFileSync(join(this.folder, name), text);
   }
 
-  /** Runs `starling start` with these words, `port` in PORT, and the next one as an open admin port. `exited` resolves to its exit code. */
+  /**
+   * Runs `starling start` with the arguments `words`. PORT is `this.port`, and the admin API is on the next port and
+   * needs no key. The result's `exited` resolves to the exit code.
+   */
   start(words, variables = {}, { launcher = [], cwd } = {}) {
     const ports = { PORT: this.port, STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${this.port + 1}`, STARLING_ADMIN__OPEN: "true" };
     return this.spawn([...launcher, starling(), "start", ...words], { ...ports, ...variables }, cwd);

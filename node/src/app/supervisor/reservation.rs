@@ -33,8 +33,8 @@ impl Reservation {
         *state = State { has_ended: state.has_ended || is_final, ..State::default() };
     }
 
-    /// Whether the node will never again block `PORT` against a process without the worker package. That is so once the
-    /// package has sent a request about a port, or the application serves or has exited.
+    /// Whether the supervisor has stopped for good binding `PORT` to keep a server without the worker package off it.
+    /// It stops, for example, once the application has a worker, has requested that the node listen, or has exited.
     pub(super) fn has_ended(&self) -> bool {
         self.0.lock().has_ended
     }

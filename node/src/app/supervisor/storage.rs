@@ -25,7 +25,7 @@ pub(super) fn check_ports(node: &NodeState, ports: &[u16]) -> Result<(), String>
     ))
 }
 
-/// Records the ports on which the node listens for the application. This blocks if they have changed.
+/// Records in the store folder the ports on which the node listens for the application. This does blocking file I/O.
 pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
     if let Some(claim) = node.settings().config.private_store()
         && let Err(error) = claim.confirm(ports)

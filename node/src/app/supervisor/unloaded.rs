@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! - A process that does not listen, such as a migration, is left alone.
-//! - `PORT` is reserved only against the command's own process, which is no migration. It is not reserved from
-//!   the start, because a script may start a proxy there.
+//! - The supervisor binds `PORT`, to keep such a server off it, only after it has found that the command's first
+//!   process lacks the preload code. It does not bind it in advance, because a start script may run a proxy there.
 
 use std::{
     collections::HashMap,

@@ -18,7 +18,7 @@ import { BYTES_PER_SECOND, ReportRate } from "./report_rate.js";
 
 /**
  * A session is reported to its backup node this many ticks after its start, its last join or leave, or its last emit
- * above the rate limits.
+ * that exceeded the limits on backup traffic (`ReportRate`).
  */
 const QUIET_TICKS = 3;
 
@@ -37,7 +37,7 @@ interface Status {
   /** That of the last report or withdrawal, or 0. */
   serial: number;
   isReported: boolean;
-  /** Whether the nodes have been notified that the session exceeds the rate limits, and so has no current backup. */
+  /** Whether the nodes have been notified that the session has no backup, as it exceeds `ReportRate`'s limits. */
   isBusy: boolean;
   readonly rate: ReportRate;
   dueTick: number;
@@ -54,7 +54,10 @@ export class Reports {
   readonly #pending = new Set<Status>();
   /** The sessions that have just been sent an event. The next microtask updates their copies on the backup nodes. */
   readonly #emitted = new Set<Status>();
-  /** Spreads the workers over the nodes. One worker has few backups, so that its frames share writes. */
+  /**
+   * A random number that selects the backup node, so that different workers choose different nodes. It is the same for
+   * all of this worker's sessions, so that their reports go to few nodes and can share network writes.
+   */
   readonly #choice = Math.random();
   /** The links whose nodes take reports, and those of them that were fit to be backups at the last tick. */
   #links: Link[] = [];

@@ -73,9 +73,10 @@ class Releaser:
                 self._sockets.end_release(socket)
 
     def finish(self, connection: Connection, ended: Collection[str], reason: str) -> Calls:
-        """Runs the disconnect handlers again for sockets that ended while moving to another worker.
+        """Runs the disconnect handlers, with the real `reason`, for sockets that ended while moving to another worker.
 
-        `ended` has their namespaces. The handlers see the sessions and rooms from before the move.
+        `ended` has their namespaces. The handlers have already run once, when the move began. They now see the sessions
+        and rooms from before the move.
         """
         server, snapshot, connection.snapshot = self._server, connection.snapshot, None
         if snapshot is None or not ended:

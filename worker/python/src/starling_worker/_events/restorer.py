@@ -156,7 +156,8 @@ class Restorer:
     def _refuse(self, connection: Connection, frame: Restore) -> None:
         """Rejects a socket that cannot be restored.
 
-        Its client reconnects, or after a trial run stays on its current worker.
+        Its client reconnects. If the node was only testing whether this worker would accept the client, the client
+        stays on its current worker.
         """
         if connection.stand_in:
             connection.link.send(outgoing.tried(connection.conn, frame.namespace, accepted=False))

@@ -154,7 +154,8 @@ class Guards:
         request = replay.request
         headers = _without(response.headers, _TRANSPORT_HEADERS + (() if request.get("cors") else _CORS_HEADERS))
         if request.get("own_options") and opens_websocket(request) and not self._server.is_asyncio_based():
-            # Send no headers, because a WSGI server's reply to an upgrade would not pass through `start_response`.
+            # Drop the response headers that middleware has added. A stock WSGI server would not send them either,
+            # because its reply to a WebSocket upgrade bypasses `start_response`.
             headers = []
         if replay.arrival is None:
             self._notices.once(

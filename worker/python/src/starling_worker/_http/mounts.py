@@ -67,7 +67,7 @@ def _is_mount(item: Any, references: list[Any], server: Any) -> bool:
         return is_entry and _holds([item.__self__], server, depth)
     if type(item) is FunctionType:
         return _passes_requests(item) and _holds(references, server, 0 if _is_of_library(item) else 1)
-    # Also match an application object whose `__call__` contains `self.sio.handle_request(...)`.
+    # An object counts as mounting the server if a method such as `__call__` contains `self.sio.handle_request(...)`.
     return callable(item) and any(map(_passes_requests, _entry_points(type(item)))) and _holds([item], server, 1)
 
 

@@ -55,8 +55,8 @@ class Links:
         self.removals = Removals()
         self._published_at = -math.inf
         self._position = 0
-        # The sequence numbers of the last frame for all nodes (`_shared`), and of the last such frame that a connected
-        # client of another worker could miss (`_visible`).
+        # `_shared` is the sequence number of the last operation that every node records. `_visible` is that of the last
+        # such operation whose loss could affect another worker's connected clients, such as a broadcast.
         self._shared = 0
         self._visible = 0
         self._published = 0
@@ -83,8 +83,8 @@ class Links:
     def add(self, link: Link, peers: Iterable[str] = (), profile: Json | None = None, closing: bool = False) -> Link:
         """Sends `HELLO` on a new link, and adds it to the links that get every later operation."""
         if self._emitted > self._shared:
-            # A node delivers a resent emit to one socket only if an operation for all nodes follows it. So send one
-            # that has no effect: a `PARK` that names no socket.
+            # The new link may resend single-socket emits. A node delivers those only once an operation for all nodes
+            # follows them, so send one that has no effect: a `PARK` that names no socket.
             self.send_park(outgoing.park("/", "", 0, 0, 0, b""))
         hello = {
             "id": self.id,
@@ -213,7 +213,8 @@ class Links:
         """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
         numbered = self._next_position(frame) + frame
         links = self.share(numbered)
-        # With only one node, frames are never delayed, so no room buckets are needed.
+        # Hash the room names to find the nodes without members, whose copy can wait. Skip that if there is only one
+        # node, because its frames are never delayed.
         buckets = [bucket_of(room) for room in rooms] if links and len(self._links) > 1 else []
         for link in links:
             hold = hold_seconds(len(self._links)) if buckets and not link.interest.may_have(buckets) else 0
@@ -254,8 +255,8 @@ class Links:
         It sends a bulk leave of no rooms. That changes nothing, but the nodes announce every bulk leave to all workers,
         and apply those workers' later events only after it.
         """
-        # The node that started this process applies the socket's change before other workers can react to it, unless it
-        # is still storing an earlier broadcast of this worker.
+        # Send nothing if the socket is on the node that started this process, which applies the change before other
+        # workers can react to it. The exception is when that node may still be storing a broadcast of this worker.
         may_be_late = not link.is_to_own_node or time.monotonic() - self._published_at < _HELD_SECONDS
         if may_be_late and link.orders_removals and len(self._members) > 1:
             self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
@@ -279,7 +280,7 @@ class Links:
             self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)
 
     def retain(self, to: Target, packet: Packet, is_value: bool) -> None:
-        """Updates the rooms' retained event (the one sent at every join) after a broadcast that the nodes do not store.
+        """Updates the rooms' retained event (the one sent at every join) after a broadcast that is not kept for replay.
 
         With `is_value`, `packet` becomes the retained event; otherwise the node deletes the current one.
         """
@@ -347,7 +348,8 @@ class Links:
         return reply
 
     def _forget_rules(self) -> None:
-        # If no node is left, keep the last storage rules, because they apply to the events that wait for a link.
+        # `rules` has each node's settings for which broadcasts are stored. Drop those of nodes that have left, unless
+        # all have: the events that wait for a new link still need them.
         if self._members:
             self.rules.retain(self._members | {link.node for link in self._links})
 

@@ -1,6 +1,6 @@
-"""Announces the joins at which a node replays a room's stored events to the socket.
+"""Notifies a socket's node of each join at which the node must replay the room's stored events to the socket.
 
-The node waits until this module reports that the handlers that could still undo the join have finished.
+The node delays the replay until this module reports that the handlers that could still undo the join have finished.
 
 The caller holds the worker's lock, except for `begin_handler`.
 """
@@ -14,7 +14,7 @@ from .._wire.storage_rules import StorageRules
 from .begun import BEGUN_SECONDS, HANDLER_SECONDS, Handler, observe, recent_handler
 from .connection import Connection, Socket
 
-# The most events and bytes that wait for one socket's admission.
+# The most events and bytes in each of the two queues that hold back a socket's events while its connect handler runs.
 _EARLY_EVENTS = 1000
 _EARLY_BYTES = 4 << 20
 

@@ -20,7 +20,7 @@ from .connection import Recoverable, Socket
 from .report_rate import BYTES_PER_SECOND, ReportRate
 
 # A session is reported to its backup node this many ticks after its start, its last join or leave, or its last emit
-# above the rate limits.
+# that exceeded the limits on backup traffic (`ReportRate`).
 _QUIET_TICKS = 3
 
 # A function that saves a socket's state, and calls `Reports.note_saved` if the state has changed.
@@ -36,7 +36,7 @@ class _Status:
     """The serial number of the last frame that reported the session to its backup node, or withdrew that report."""
     is_reported: bool = False
     is_busy: bool = False
-    """Whether the nodes have been notified that the session exceeds the rate limits, and so has no current backup."""
+    """Whether the nodes have been notified that the session has no backup, as it exceeds `ReportRate`'s limits."""
     rate: ReportRate = field(default_factory=ReportRate)
     backup: Link | None = None
     backup_has_state: bool = False
@@ -61,8 +61,8 @@ class Reports:
         self._pending: set[_Status] = set()
         # The sessions that have been sent an event since their copy on the backup node was last updated.
         self._emitted: set[_Status] = set()
-        # A random number that selects the backup node. Workers thus spread over the nodes, while each uses few backups,
-        # so that its frames share writes.
+        # A random number that selects the backup node, so that different workers choose different nodes. It is the same
+        # for all of this worker's sessions, so that their reports go to few nodes and can share network writes.
         self._choice = secrets.randbits(16)
         # The links that have received `WELCOME`, and those of them that could serve as a backup at the last tick.
         self._links: list[Link] = []
@@ -116,9 +116,9 @@ class Reports:
         return [(status, status.session.last) for status in self._emitted]
 
     def renew(self, renewals: Renewals, save: SaveState) -> None:
-        """Updates the backup of each session in `renewals` that has had no further emit.
+        """Updates the backup of each session in `renewals` that has had no emit since that list was made.
 
-        The emitting code has continued by now, so its changes to the session are included.
+        This runs later than the emit, so that the backup includes what the emitting code changes directly after it.
         """
         for status, last in renewals:
             if status.session.last != last or status not in self._emitted:
@@ -193,7 +193,8 @@ class Reports:
         self._serial += 1
         status.serial, status.is_reported, status.is_busy = self._serial, True, False
         frame = status.frame(quiet=True)
-        # Also notify the socket's own node of the backup, so that it announces every later change of the session.
+        # Send the report to the socket's own node too. That node then notifies a peer of each later change of the
+        # session, so that an outdated backup is not recovered.
         status.socket.connection.link.send(frame)
         backup.send(frame if status.backup_has_state else status.frame(quiet=True, state=status.socket.state))
         status.backup_has_state = True

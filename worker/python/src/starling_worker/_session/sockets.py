@@ -64,7 +64,10 @@ class Sockets:
         return socket if socket and socket.namespace == namespace else None
 
     def find_own(self, sid: Hashable, namespace: str) -> Socket | None:
-        """As `find`, but the handlers of a temporary (stand-in) connection also find that connection's own socket."""
+        """As `find`, but also finds a temporary socket if the caller is one of that socket's own handlers.
+
+        A temporary socket exists only to run handlers, as in a test of whether the connect handler accepts a client.
+        """
         return self._own_stand_in(sid, namespace) or self.find(sid, namespace)
 
     def check_namespace(self, sid: Hashable, namespace: str) -> None:
@@ -122,7 +125,7 @@ class Sockets:
                     self._released.popitem(last=False)
 
     def park(self, connection: Connection) -> None:
-        """Stores the sessions of a connection that has ended on the nodes, so that its client can recover them."""
+        """Sends the nodes the sessions of an ended connection, so that its client can recover them."""
         for socket in connection.sockets.values():
             if socket.recoverable and not socket.parked:
                 self.recovery.park(socket, self.sessions.encode(socket))
@@ -150,8 +153,8 @@ class Sockets:
             if socket and socket.declined:
                 return
             if socket and packet.packet_type == CONNECT:
-                # Admit a recovering socket only after its connect handler, even with `always_connect`, because the node
-                # then sends the missed events.
+                # `admit` makes the node send a recovering socket its missed events. So for such a socket it is called
+                # only after the connect handler has accepted the client, even with `always_connect`.
                 if not (socket.restoring and socket.restoring.recovers):
                     self.admit(socket)
             elif socket and packet.packet_type in (CONNECT_ERROR, DISCONNECT):
@@ -292,8 +295,8 @@ class Sockets:
             )
             self.admit_early(socket)
             if room_name(room) in socket.restored_rooms and socket.recoverable and socket.recoverable.in_transit:
-                # Delay the history request until the node has confirmed the recovered socket. If it arrived after the
-                # socket's end, it would prevent the next recovery.
+                # Delay this join until the node has confirmed the recovered socket, which it may have closed already.
+                # A session cannot be recovered again if the worker has sent a join that the node has not applied.
                 def on_sync(_: object) -> None:
                     with self.lock:
                         is_connected = self.find(sid, namespace) is socket and not socket.connection.is_ending
