@@ -13,7 +13,7 @@ pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// The bytes that all lanes together may have in flight.
 const LANE_WINDOWS: u32 = STREAM_WINDOW * LANES as u32;
 /// The most bytes that a new link's pipes (application byte streams) can have in flight. It is added to the connection
-/// and send windows, so that pipes never reduce the lanes' share.
+/// and send windows, so that pipes take no capacity from the streams that carry room messages (lanes).
 #[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
 const PIPE_WINDOWS: u32 = pipe::WORST as u32;
 /// The receive window of a connection. The lanes can fill only half of the part that is not reserved for pipes.

@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `socket` | The connection of a link, and its TCP forms with or without TLS |
-//! | `quic` | The connection of a carried link |
+//! | `quic` | The QUIC stream of a link that the worker's own node forwards (*carries*) to another node |
 //! | `carrier` | Carries the links of this node's own workers to the other nodes |
 //! | `liveness` | Pings a worker, and records its silence |
 //! | `session` | One link from `HELLO` to its end |
@@ -23,7 +23,7 @@
 //! | `machines` | Ends the links of workers whose machine is gone |
 //! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
 //! | `pauses` | Closes the clients if a worker vanished while this node was paused, and broadcasts may be lost |
-//! | `stand_in` | Passes the shards the position of a worker without a link |
+//! | `stand_in` | Passes the shards the number of the last operation of a worker without a link |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | The broadcasts of processes without clients |
 //! | `repeated` | Warns about broadcasts that several workers each send |

@@ -6,7 +6,8 @@ import { connect } from "node:tls";
 export const VERSIONS = ["TLSv1.2", "TLSv1.3"];
 
 /**
- * Requests a page on a new connection. `subject` is that of the certificate, and `session` the one to present next.
+ * Requests a page on a new TLS connection. In the result, `subject` is the common name of the server's certificate, and
+ * `session` is the TLS session that a later connection can resume.
  * @param {number | string} port @param {import("node:tls").ConnectionOptions} options
  * @returns {Promise<{ isResumed: boolean, subject?: string, session?: Buffer, response: string }>}
  */

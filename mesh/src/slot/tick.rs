@@ -3,9 +3,10 @@
 //!
 //! Invariants:
 //! - All timers share one deadline (`poll_timeout`).
+//! - Ticks and retries visit only the slots with pending work. A *sweep* runs once per second, and visits one sixteenth
+//!   of all slots.
 //! - While no slot has work and all peers are responsive, a shard ticks only to send heartbeats. Two shards are enough
-//!   to send them, so the other shards *sleep*: they tick only with their sweep, and before an input.
-//! - Ticks and retries visit only the slots with pending work. The sweep visits one sixteenth of the slots per second.
+//!   to send them, so the other shards *sleep*: they tick only at a sweep, and before they handle an input.
 
 use std::time::Instant;
 

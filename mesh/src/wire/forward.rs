@@ -41,8 +41,9 @@ impl std::fmt::Debug for Errand<'_> {
     }
 }
 
-/// The head of a pipe for a WebSocket whose client offers `permessage-deflate`. It takes the place of an [`Errand`] with
-/// [`What::Upgrade`]. A node that does not compress resets the pipe.
+/// The first message (head) on a stream that forwards a WebSocket upgrade to the session's node, if the client offers
+/// `permessage-deflate`. It replaces an [`Errand`] with [`What::Upgrade`]. A node that does not compress resets the
+/// stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CompressedUpgrade<'a> {
     /// The base-2 logarithm of the largest window that the client accepts.

@@ -35,9 +35,10 @@ choice! {
     Role {
         /// Allows queries.
         Read = "read",
-        /// Also allows publishing and emitting to clients.
+        /// Allows queries, publishing, and emitting to clients.
         Publish = "publish",
-        /// Also allows changing room membership and history, operating the cluster, and connecting as a worker.
+        /// Allows all that `Publish` does, and changing room membership and history, operating the cluster, and
+        /// connecting as a worker.
         Admin = "admin",
         /// Allows connecting as a worker, and nothing else.
         Worker = "worker"

@@ -23,7 +23,7 @@ const PING_INTERVAL: Duration = Duration::from_millis(250);
 const FOREIGN_PING_INTERVAL: Duration = Duration::from_millis(500);
 /// If the ping timer fires this late, this node counts as having stalled.
 const STALL_MIN: Duration = Duration::from_millis(40);
-/// A worker sends `PING` every 2 s.
+/// A worker that has been silent for this long has missed a `PING`, because it sends one every 2 s.
 pub(super) const PING_MISSED_AFTER: Duration = Duration::from_secs(3);
 /// A worker that has been silent for this long gets new connections only if no other is responsive.
 pub(super) const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);

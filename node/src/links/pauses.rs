@@ -1,9 +1,11 @@
-//! Closes the clients if a worker or emitter vanished while this node was paused, and no peer knows what it had sent.
+//! Closes this node's clients if a worker or emitter vanished while the node was frozen, and no peer knows what it had
+//! sent.
 //!
-//! An instance that stops does not wait for a silent node, which then lacks its last operations. `absence` fetches them
-//! from a *witness*, which is a peer that has been running since before the pause. A cluster of two has none left.
+//! An instance that stops does not wait for a frozen node, so that node misses the last operations of the instance's
+//! workers. The module `absence` fetches them from a *witness*: a peer that has been running since before the freeze.
+//! In a cluster of two, the stopped instance was the only possible witness.
 //!
-//! Invariant: a node that has not been paused reports no gap here, so a lost machine closes no other node's clients.
+//! Invariant: this module closes clients only after this node was frozen, never merely because another machine is lost.
 
 use std::{
     collections::BTreeMap,
@@ -63,7 +65,7 @@ pub(crate) async fn watch(context: &Context) {
 /// (`witnesses`) that ran before the freeze and so can report those operations.
 struct Doubt {
     witnesses: Vec<Peer>,
-    /// The most recent link of each such worker or emitter feed, by its id.
+    /// The most recent link of each worker or emitter feed whose operations this node may have missed, by its id.
     senders: BTreeMap<String, Arc<Link>>,
     /// When this node resumed running, or one of `witnesses` last replied.
     since: Instant,
@@ -79,8 +81,8 @@ impl Doubt {
         self.since = clock::now();
     }
 
-    /// Queries the peers that were running before this node froze. If any replies, keeps tracking only the workers and
-    /// emitter feeds for which a peer has operations that this node lacks.
+    /// Queries the peers that were running before this node froze, to find out what it has missed. If any replies,
+    /// removes each worker or emitter feed from `senders` unless a peer has operations of it that this node lacks.
     async fn consult(&mut self, context: &Context) {
         let running = directory::peers(context).into_iter().filter(|peer| self.witnesses.contains(peer));
         let replies = join_all(running.map(|peer| audit::heads(context, peer.0))).await;
@@ -94,9 +96,9 @@ impl Doubt {
         }
     }
 
-    /// If no peer has replied within `WITNESS_TIMEOUT`, assumes that operations of each tracked worker without a link
-    /// are lost, and closes the clients. A worker that responds on a link is no longer tracked, because it has resent
-    /// what this node lacked.
+    /// Stops waiting for the peers if none has replied within `WITNESS_TIMEOUT`. If a worker in `senders` has no link
+    /// then, its missed operations count as lost, and all clients of this node are closed. A worker that responds on a
+    /// link is removed from `senders`, because it has resent what this node lacked.
     fn expire(&mut self, context: &Context) {
         if clock::now() < self.since + WITNESS_TIMEOUT {
             return;

@@ -159,7 +159,7 @@ pub(crate) struct Description {
     /// The held key with the role `admin`, if the caller may have it.
     pub(crate) key: Option<String>,
     pub(crate) folders: Folders,
-    /// A summary of the node's configuration. `None` if the caller may not have the admin key.
+    /// A summary of the node's configuration. `None` unless the caller runs as root or as the node's user.
     pub(crate) outline: Option<Outline>,
 }
 

@@ -213,9 +213,9 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
     })
 }
 
-/// Decodes a frame that lists the operations which must be applied before the link's next frames. A worker starts the
-/// list with `(0, 0)` to show that it names bulk joins, leaves and disconnects. A 0.7.0 node skips that entry, and
-/// treats the rest as ordinary dependencies.
+/// Decodes an `AFTER` frame, which lists the operations that must be applied before the link's next frames. If the
+/// first entry is `(0, 0)`, a worker has written the list, and the other entries are bulk joins, leaves and
+/// disconnects. A 0.7.0 node skips `(0, 0)`, and treats the rest as ordinary dependencies.
 fn stamp(fields: &mut Fields) -> Result<Command, FieldError> {
     let causes = fields.list(|it| Ok((it.source()?, it.u64()?)))?;
     Ok(if let [(0, 0), removals @ ..] = &causes[..] {

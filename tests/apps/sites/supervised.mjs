@@ -1,4 +1,5 @@
-// An unedited application under `starling start`. The fault `restart` restarts `starling start` itself.
+// Runs an unedited application under `starling start`, and provides the faults that a trial injects. The fault named
+// `restart` stops and starts the whole instance, including the node.
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";

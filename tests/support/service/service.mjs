@@ -7,7 +7,7 @@
 //   await service.startBalancer();
 //   await service.roll({ mode: "keep" });
 //
-// Each method that starts an instance or a job takes changes to the service's release.
+// Each method that starts an instance or a job accepts overrides for the settings that the constructor has received.
 
 import { createHmac, randomBytes } from "node:crypto";
 import { once } from "node:events";

@@ -199,7 +199,7 @@ describe("lingering", { concurrency: 3 }, () => {
     assert.deepEqual(await each(joined, "moves"), [2, 2]);
     const fresh = GAMES.map((game, index) => player([a, b][index % 2], game));
     assert.deepEqual([...new Set(await each(fresh, "pid"))], [elsewhere.pid]);
-    // A balancer takes some time to notice the readiness probe.
+    // A load balancer keeps sending clients to an unready instance for a while, so `a` must still serve new ones.
     const late = player(a);
     assert.deepEqual([await a.page("/version"), (await move(late)).version], ["200 2", 2]);
 

@@ -9,7 +9,8 @@ const EVENTS = 30;
 
 test("each confirmed event is in the history after a kill", async (t) => {
   const app = await Application.create(t);
-  // The process kills the node at the last confirmation, so that the node has no time to catch up.
+  // The application kills the node as soon as `starling.stored` has confirmed the last event. A node that confirmed
+  // events before writing them would have no time left to write them.
   const steps = `const linked = require("starling-worker").useStarling(io);
     io.on("connection", (socket) => socket
       .on("count", async (ack) => ack((await (await linked).history("chat:1", { last: 1000 })).events.length))

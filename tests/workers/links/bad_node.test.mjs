@@ -29,7 +29,7 @@ describe("one bad node", () => {
     const thaw = harness.freeze(nodes[0]);
     one.io.socketsJoin("chat:frozen");
     for (const n of range(3)) one.io.to("chat:frozen").emit("n", n);
-    // Only the frozen node knows whether it has clients that must reply.
+    // This call is awaited only after the thaw, because it must wait for any clients that the frozen node may have.
     const acks = one.io.timeout(60_000).emitWithAck("question");
     const [sockets, replies, page] = await Promise.all([
       one.io.in("chat:frozen").fetchSockets(),
@@ -70,7 +70,8 @@ describe("one bad node", () => {
     await harness.healed(nodes);
     const [one, two] = [await harness.startWorker(nodes, undefined, { name: "behind" }), await harness.startWorker(nodes)];
     await harness.seeEachOther([one, two]);
-    // A worker keeps the link through which it has submitted its first stored event, which must not be the held one.
+    // A worker submits all events for storage through the link that it used for the first one. Cut the relayed link
+    // during that first event, so that later events are still stored while `relay.hold` blocks that link.
     relay.cut("behind");
     await eventually(() => one.starling.nodes.length === 2);
     one.io.to("chat:first").emit("n", 0);

@@ -76,7 +76,8 @@ for (const language of LANGUAGES) {
 describe("in either language", { concurrency: 3 }, () => {
   test("with --balance a new replica gets its share after a minute, and otherwise stays empty", async (t) => {
     const scaleOut = async (/** @type {string[]} */ flags) => {
-      // Without other traffic, round robin can send each client's four requests to the two replicas in the same order.
+      // Route at random. Round robin could put every client on the same replica, because each client makes an even
+      // number of requests and there is no other traffic.
       const service = await startReplicas("node", 1, { test: t, flags, balancing: { routing: "random" } });
       const users = new Users(service);
       await users.fill(60);
@@ -133,7 +134,7 @@ describe("in either language", { concurrency: 3 }, () => {
   });
 
   test("connections that have a route_by key are not moved", async (t) => {
-    // The usual check of readiness would leave a session without a key.
+    // Probe readiness at "/". The default probe is a handshake, which would leave a movable session without a key.
     const service = await startReplicas("node", 1, { test: t, flags: ["--balance"], readyPath: "/", env: { STARLING_WORKERS__ROUTE_BY: "query:user" } });
     const [[first], users] = [service.instances, new Users(service)];
     await users.fill(10);

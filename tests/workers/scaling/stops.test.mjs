@@ -12,7 +12,8 @@ await isolate();
 
 for (const [language, FAREWELL] of [["node", "all"], ["node", "each"], ["python", "each"]]) {
   test(`${language}: a stopping replica that disconnects ${FAREWELL} of its sockets leaves the others' users alone`, async (t) => {
-    // Without sticky sessions the leaving replica can relay a user of the other, and that user reconnects when it stops.
+    // Route each user to one replica. Otherwise the stopping replica may be relaying the connection of the other
+    // replica's user, who would then be disconnected by the stop itself.
     const service = await startReplicas(language, 2, { test: t, balancing: { routing: "user" }, env: { FAREWELL, STARLING_DRAIN__WINDOW: "100ms" } });
     const [staying, leaving] = service.instances;
     const [users, banned] = [new Users(service), new User(staying.url, { auth: { isBanned: true } })];

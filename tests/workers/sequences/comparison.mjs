@@ -37,7 +37,7 @@ export class Comparison {
     for (const words of [command, [starling(), "start", "--", ...command]]) {
       const app = await Application.create();
       copyFileSync(new URL(file, import.meta.url), join(app.folder, file));
-      // Python then reads the package's .pth file, as after `pip install`.
+      // Make Python run the .pth file of starling-worker at startup, as it would after `pip install`.
       app.write("sitecustomize.py", `import site; site.addsitedir(${JSON.stringify(inPackage("../python"))})`);
       this.#apps.push(app.spawn(words, { PORT: app.port, PYTHONPATH: [inPackage("../python/src"), app.folder].join(delimiter) }));
     }
@@ -72,7 +72,10 @@ export class Comparison {
     return ["stock", "node"].filter((_, index) => outcomes[index].refusal);
   }
 
-  /** Compares generated sequences. Prints each fault, and returns its seeds and how many sessions the stock server kept open. */
+  /**
+   * Compares both servers on up to `count` generated sequences, and prints each fault. Returns the seeds of the failed
+   * sequences, and how many sessions the stock server kept open.
+   */
   async compareGenerated(seed, count) {
     const result = { confirmed: 0, failed: [] };
     for (let index = 0; index < count && result.failed.length < 10; index++) {

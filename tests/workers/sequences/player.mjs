@@ -157,7 +157,8 @@ export class Player {
 
   /** `done` resolves to the response, or to nothing if the connection fails. */
   #request(method, body, headers) {
-    // python-engineio refuses a POST only after a poll has fetched its close packet.
+    // A POST uses the caller's timeout, which can be short, because it may get no response: python-engineio sends its
+    // refusal only after a poll has fetched the close packet.
     const timeout = body === undefined ? WAIT_MS : this.#waitMs;
     const sent = request(this.#url("polling"), { method, headers, agent: false, timeout });
     if (!headers) sent.end(body);

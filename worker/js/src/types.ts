@@ -41,7 +41,8 @@ export interface StarlingOptions {
   /** The port of this worker's pages, for `workers.serve_http`. Default: that of the attached HTTP server. */
   httpPort?: number | undefined;
   /**
-   * With `false`, the worker admits a client even if it cannot run all checks of the HTTP server on it. Default: true.
+   * Whether it is an error if a client's handshake would bypass a check of the application's HTTP server, such as that
+   * of client certificates. With `false`, the worker warns and admits the client. Default: true.
    */
   requireGuards?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */

@@ -1,4 +1,5 @@
-//! Tests the policy and the rules of `relations`: each mistake is put into valid objects, and must be reported.
+//! Tests the checks of the Kubernetes manifests: the schema `xtask/k8s/policy.schema.yaml`, and the rules in
+//! `relations`. Each test puts one mistake into valid objects, and a check must report it.
 
 use super::{Installations, Report, name, relations, schema};
 use anyhow::{Context, Result, bail};

@@ -1,7 +1,8 @@
 //! Runs the stages of `cargo xtask test`, with each step as a child process.
 //!
-//! Invariants: no stage starts after a build has failed, or without `--keep-going` after any step; the output of steps
-//! is not interleaved, and that of a failed step is printed after the last stage.
+//! Invariants:
+//! - No stage starts after a build has failed. Without `--keep-going`, none starts after any step has failed.
+//! - The output of different steps is not interleaved. A failed step's output is printed after the last stage.
 
 use super::plan::{self, Part};
 use crate::counts::{self, Count};

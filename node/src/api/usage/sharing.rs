@@ -1,7 +1,8 @@
 //! Sends a node's client count and traffic statistics to its peers, so that they can report both after the node has
 //! gone.
 //!
-//! Invariant: a node sends nothing while neither its traffic nor the cluster changes.
+//! Invariant: once all peers have confirmed an update, a node sends no other until its client count, its traffic or the
+//! cluster changes, or it begins to stop.
 
 use std::time::Duration;
 

@@ -105,7 +105,8 @@ impl Check<'_> {
     }
 
     /// Waits until all of the application's processes have connected as workers, or it has served HTTP for
-    /// `ATTACH_TIME`. The latter is enough because some applications attach Socket.IO only at their first request.
+    /// `ATTACH_TIME`. The latter is enough because some applications attach Socket.IO only at their first request. The
+    /// wait also ends if the application runs as a stock server.
     async fn wait_for_start(&self) {
         let (application, mut pages_since) = (&self.node.application, None);
         until(|| {

@@ -37,7 +37,7 @@ impl<'a> Faults<'a> {
         Faults { node, at_start: totals(node), handled, at_replacement: ByName::new(), links: Vec::new() }
     }
 
-    /// Records that the last process has been replaced.
+    /// Records that the deploy has replaced the last old process.
     pub(super) fn note_replaced(&mut self) {
         (self.at_replacement, self.links) = (totals(self.node), self.node.workers.links());
         self.links.retain(|link| link.takes_clients() && !link.is_foreign());

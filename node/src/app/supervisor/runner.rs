@@ -54,7 +54,7 @@ pub(super) struct Runner<'a> {
     has_served: bool,
     /// The port that the last process to serve has requested.
     port: Option<u16>,
-    /// The startup time of the last process that began to serve.
+    /// How long the last successful start took, from launching the process until it served.
     last_start: Duration,
 }
 
@@ -111,8 +111,8 @@ impl<'a> Runner<'a> {
         START_FACTOR * self.last_start
     }
 
-    /// If the process is still starting when a restart ends, keeps clients' requests waiting for it, for up to
-    /// `start_bound` after its start.
+    /// Keeps clients' requests waiting for a new process that has missed a deploy's timeout but is still starting. They
+    /// wait until it serves or exits, or until `start_bound` has passed since it was started.
     pub(super) fn hold_requests(&mut self) {
         let starting = self.current.as_ref().filter(|_| !self.findings.serves);
         let until = starting.map(|execution| execution.started() + self.start_bound());

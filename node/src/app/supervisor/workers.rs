@@ -120,8 +120,8 @@ impl<'a> Workers<'a> {
         runs_alone(self.node) && self.members.kind() != Kind::Shared
     }
 
-    /// The number of workers that have clients or can get some, apart from those of this run of the command and those
-    /// that a reload has replaced.
+    /// The number of other workers that have clients or can get some. It excludes the workers in `self`, which all come
+    /// from one launch of the application, and those that a reload has replaced.
     pub(super) fn others(&self) -> usize {
         let members = self.members.all();
         let is_other = |link: &&Arc<Link>| !members.contains_key(&link.hello().id) && !link.is_replaced();

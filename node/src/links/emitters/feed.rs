@@ -155,8 +155,8 @@ impl Applier<'_> {
     /// Applies batches until the feed is silent, or until one follows a gap. Returns that one.
     async fn apply_from(&mut self, mut batch: Batch, link: &Arc<Link>) -> Option<Batch> {
         let mut dispatcher = Dispatcher::for_emitters(self.context, link.clone());
-        // `queued` counts down the batches that were in the queue together. Only after all of them does the feed count
-        // as caught up, which resets its total wait for causally earlier operations.
+        // The time that this feed waits for causally earlier operations adds up until `note_drained` resets it. Reset
+        // it only after all batches that were in the queue together have been applied; `queued` counts them down.
         let mut queued = 0;
         while batch.header.place.after <= self.position {
             if queued == 0 {

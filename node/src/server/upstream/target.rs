@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - A request is offered again only after a failed connect, so none that may have had an effect is repeated.
-//! - Requests wait only during the first `server.upstream_wait` of an outage, or for the new process of `starling restart`.
-//!   Later ones fail at once.
+//! - Requests wait only during the first `server.upstream_wait` of an outage, or for the new process of
+//!   `starling restart`. Later ones fail at once.
 //! - A visitor that has its own connection to a worker stays with that worker, for as long as that one is ready.
 //! - A worker is reached only at the address from which it has linked, and never at one of this node's own ports.
 

@@ -1,8 +1,9 @@
 //! Writes a worker's packets to clients, in order.
 //!
-//! A broadcast to one room is appended to that room's log, and reaches all members together at the end of the turn. A
-//! connection's own output leaves before that. So before a connection gets output by another route, what its rooms
-//! still hold for it is moved into its own output.
+//! A broadcast to one room is appended to a buffer that the room's members share. The shard sends that buffer at the
+//! end of its event-loop iteration, after each connection's own output buffer. A later packet could therefore overtake
+//! the broadcast. To prevent that, a connection's pending broadcasts are moved into its own buffer before it gets a
+//! packet by another route.
 //!
 //! Invariant: a connection's undelivered worker packets are in its own output buffer and in the shared buffer (*log*)
 //! of at most one room. Those in its own buffer are the older ones.

@@ -99,8 +99,8 @@ impl Lingering {
         workers
     }
 
-    /// Cancelled when SIGTERM starts the `drain.linger` period, in which the whole instance keeps serving its clients.
-    /// The node's shutdown begins only after that period.
+    /// A token that is cancelled when SIGTERM starts the `drain.linger` period, in which the whole instance keeps
+    /// serving its clients. The node's shutdown begins only after that period.
     pub(crate) fn before_stop(&self) -> &CancellationToken {
         &self.before_stop
     }

@@ -13,7 +13,10 @@ import { NEEDS_WORKER } from "./settings.js";
 const LINK_PAUSES = 40;
 const PAUSE_MS = 250;
 
-/** Makes `io` a worker. If this rejects, `io` runs without Starling again, unless the process has another worker. */
+/**
+ * Makes `io` a worker. On failure it rejects, and restores `io` to a server without Starling. Nothing is restored if
+ * the process already had a worker before this call.
+ */
 export async function startWorker(run: Run, io: Server): Promise<void> {
   const warn = warningPrinter();
   let [isStarting, problem] = [true, "the node has not replied"];

@@ -1,7 +1,8 @@
-// Installs the hooks of the preload.
+// Installs the hooks of the preload: the script that `starling start` loads into each Node.js process of its command.
 //
-// The preload takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a
-// build tool, is left alone, and so is one that the application has started. preload/site.ts has the rules.
+// The hooks make a worker of the first Socket.IO server whose HTTP server listens. They leave a process alone if it has
+// no such server, as with npm or a build tool, or if another process already serves as the application. preload/site.ts
+// has the rules.
 
 import cluster from "node:cluster";
 import { createRequire } from "node:module";

@@ -9,7 +9,10 @@ const SETTINGS = process.env.STARLING_RUN_SETTINGS?.split(",") ?? [];
  * ordinary Socket.IO server.
  */
 export const NEEDS_WORKER = SETTINGS.includes("needs_worker");
-/** Whether the supervisor refuses several processes without an adapter. */
+/**
+ * Whether the supervisor refuses an application that serves from several processes of its own, as with `node:cluster`,
+ * and has no Socket.IO adapter.
+ */
 export const ONE_PROCESS = SETTINGS.includes("one_process");
 /** The paths of the additional Socket.IO servers whose rooms may stay local to each process (`--local-server`). */
 export const LOCAL_SERVERS = process.env.STARLING_RUN_LOCAL_SERVERS?.split(",").filter(Boolean) ?? [];

@@ -1,9 +1,11 @@
 // The routing keys (`workers.route_by`) that this worker holds. All clients with the same key go to its holder.
 //
-// Invariant: a key is held from its first claim until every connection that has claimed it has ended and the
-// application has finished its work for them. Only then may a node admit the key's clients to another worker. A worker
-// that is finishing its clients after a deploy holds the key a little longer, unless a node requests it, so that the
-// key's only client can reconnect to the same worker.
+// Invariant: a key is held from when a node first assigns (*claims*) it for a connection, until all connections with
+// that key have ended and the application has finished its work for them. Only then may a node admit the key's clients
+// to another worker.
+//
+// An old worker that still serves its clients after a deploy holds a key for `KEEP_MS` longer, so that the key's only
+// client can reconnect to the same worker. It releases the key earlier if a node requests that.
 
 import type { Connection } from "../engine/connection.js";
 import { AFTER_END, type Ages, HANDLER_MS } from "../engine/work.js";

@@ -45,7 +45,7 @@ class Target(NamedTuple):
     It is `shared` if each has a message queue or is named by `--local-server`, and otherwise `local`.
     """
     others: tuple[Any, ...] = ()
-    """The HTTP server's other Socket.IO servers, also if `use_starling` has chosen this one."""
+    """All Socket.IO servers of the HTTP server except `server`, even if `use_starling` has selected `server`."""
 
 
 def find(http_server: str, application: object) -> Target | None:
@@ -65,7 +65,10 @@ def find(http_server: str, application: object) -> Target | None:
 
 
 def check_side_servers(servers: Iterable[Any]) -> None:
-    """Reports each Socket.IO server besides the main one to the supervisor, and whether it would split rooms."""
+    """Reports each additional Socket.IO server to the supervisor, if the application has several processes.
+
+    Exits if that server's rooms would be split between the processes, unless the supervisor tolerates that.
+    """
     for server in servers if control.has_peers() else ():
         if not Mounts(server).exist:
             continue
@@ -96,7 +99,7 @@ def _path_of(server: Any) -> str:
 def _rank(target: Target) -> tuple[bool, bool, str]:
     """The sort key for choosing among Socket.IO servers: first those that need a worker, then that on the default path.
 
-    Mounts of aiohttp and Tornado have no known path.
+    Under aiohttp and Tornado the path is not known here, so it counts as empty.
     """
     path = str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
     return not _needs_worker(target.server), path != first_client.DEFAULT_PATH, path

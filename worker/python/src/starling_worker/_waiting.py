@@ -4,8 +4,8 @@ A running server cannot give up its listener, so the node takes its addresses fr
 requests to it.
 
 Invariants:
-- The supervisor's private port stays free for another server, which may turn out to be the one with Socket.IO. The
-  waiting server then gets its addresses back.
+- The waiting server leaves the port `STARLING_HTTP_PORT` free, because another HTTP server may turn out to be the one
+  with Socket.IO, and would listen there. In that case the waiting server gets its own addresses back.
 - The node forwards nothing until the server has replied to a test request, which makes a lazy application load.
 """
 

@@ -41,8 +41,8 @@ impl Gateway {
         }
         let graceful = connection.session.graceful_close_reason();
         connection.session.handle_timeout(now);
-        // If the timeout has ended a graceful close, notify the worker at once, because a polling session may remain
-        // until its client fetches the close packet.
+        // If the session was closing gracefully and its time for that has just run out, notify the worker now. The
+        // session itself may end later, because it waits for a polling client to fetch the close packet.
         match graceful.filter(|_| !connection.session.is_closing_gracefully() && !connection.session.is_closed()) {
             Some(reason) => closing::close(self, key, reason, now),
             None => self.drive(key, now),

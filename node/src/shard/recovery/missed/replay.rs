@@ -128,8 +128,9 @@ impl Run<'_> {
             Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
             Effect::Broadcast(_) if frame.is_none_or(|it| self.has_passed(it)) && self.came_unordered(entry) => {}
             Effect::Broadcast(frames) => {
-                // Record a broadcast that is missing from the room's history, because its commit may be pending. A
-                // broadcast to the socket's own id is never stored, so it does not count.
+                // A broadcast that is missing from the room's history may not be committed yet. Record its time, so
+                // that the recovery can wait for the commit. A broadcast to the socket's own id is never stored, so it
+                // does not count.
                 if entry.is_marker && frame.is_none() && !entry.rooms.contains(&self.claimed.query.socket) {
                     self.replay.uncommitted_us = self.replay.uncommitted_us.max(Some(entry.time_us));
                 }

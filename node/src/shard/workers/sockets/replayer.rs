@@ -252,7 +252,8 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 
     /// Withholds a live event from the members that await a replay and that `selects` accepts, and returns their
-    /// connections. `id` is the id of the event's copy in the room's history.
+    /// connections. If there is no memory for the event, cancels their replays instead, and returns no connections.
+    /// `id` is the id of the event's copy in the room's history.
     pub(crate) fn withhold(
         &mut self,
         id: ByteString,
@@ -331,7 +332,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         let mut tracker = Tracker::new(self.gateway, self.now);
         let Some(positions) = tracker.positions(socket) else { return };
         let is_covered = positions.of(room_hash(self.room, at.lineage)) >= at.n;
-        // A token drops the offsets of earlier epochs but keeps bookmarks, so bookmark an event of such an epoch.
+        // A recovery token loses a room's offset when the room's history gets a new epoch. So record an event of an
+        // earlier epoch as a bookmark: a hash of the event's position, which the token keeps.
         if at.lineage != history.lineage || !(is_covered || is_own) {
             shown::set_bookmark(positions, self.room, at);
         }
@@ -440,9 +442,10 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 }
 
-/// Whether a stored message is meant for the whole room, apart from individual sockets such as its sender. Socket ids
-/// are recognized by their length and not by their signature, because a restart or a restore can change the signing
-/// key. For a worker's message, the node that stored it has already checked the signatures.
+/// Whether a stored message excludes no room, but at most individual sockets such as its sender.
+///
+/// An excluded name counts as a socket id if it has that length, and the message is a worker's or was restored from a
+/// backup. The id's signature is not checked here, because a restart or a restore can change the signing key.
 fn is_for_whole_room(frame: &Frame) -> bool {
     let may_be_verified = frame.id.starts_with(PUBLISH_ID_PREFIX) || frame.identity() != frame.origin;
     frame.exceptions().all(|name| may_be_verified && name.len() == SOCKET_ID_CHARS)

@@ -59,7 +59,7 @@ def needs_worker() -> bool:
 
 
 def has_peers() -> bool:
-    """Whether the application runs in a cluster or with `--workers`."""
+    """Whether the application runs in a cluster, or with `--workers` above 1."""
     return "STARLING_RUN_CLUSTER" in os.environ or os.environ.get("STARLING_RUN_PROCESSES", "1") != "1"
 
 

@@ -16,7 +16,8 @@ class Fanout:
     def share(self, frames: bytes, skipped: Link | None) -> Sequence[Link]:
         """Sends `frames` once to this instance's node, for itself and all links that it tunnels.
 
-        Returns the other links, on which the caller must send them. `skipped` gets nothing.
+        Returns the other links, on which the caller must send them. `skipped` gets nothing. If `skipped` is tunnelled,
+        or no link is, this sends nothing and returns all links except `skipped`.
         """
         rest = self._links
         if self._home and not (skipped and skipped.home):

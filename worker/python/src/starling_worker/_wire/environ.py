@@ -33,7 +33,7 @@ def opens_websocket(request: Json) -> bool:
 def merge_arrived(built: dict[str, Any], arrived: dict[str, Any], has_peer: bool) -> dict[str, Any]:
     """Merges the environ `built` by the worker with the one that `arrived` through the HTTP server.
 
-    Headers come only from `arrived`, so one that middleware has removed stays removed.
+    The `HTTP_` entries come only from `arrived`, so a header that middleware has removed stays removed.
     """
     dropped = {TICKET, *_STREAMS, *(() if has_peer else _ADDRESSES)}
     environ = {key: value for key, value in built.items() if not key.startswith("HTTP_")}

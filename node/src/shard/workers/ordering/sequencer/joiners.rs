@@ -10,7 +10,8 @@ use crate::{formats::conn_key::ConnKey, shard::workers::clients::peers::LATE_MAX
 /// A socket that recently joined with history.
 pub(super) struct Joiner {
     pub(super) key: ConnKey,
-    /// For each link, the lowest number of a marker that could still select this socket.
+    /// For each worker's link, the lowest message number that could still be delivered from that link to this socket.
+    /// The worker's earlier messages to the room were delivered before the join.
     pub(super) first_markers: Vec<(LinkId, u64)>,
     pub(super) expires: Instant,
 }
@@ -28,11 +29,11 @@ impl Sequencer {
         queue.joiners.push_back(Joiner { key, first_markers, expires: now + LATE_MAX });
     }
 
-    /// Records that a connection receives `frames` as a room's history, so that their markers, and their workers'
-    /// earlier ones, skip it.
+    /// Records that a connection receives `frames` in a room's history, so that it does not get them again when their
+    /// workers' own copies (markers) arrive. Those workers' earlier messages to the room skip the connection too.
     ///
-    /// A history includes undelivered messages if they are older than the room's queue. That happens when a link is
-    /// further behind than an earlier read of the room has reached.
+    /// This covers undelivered messages that are older than all in the room's queue. They exist if a worker's link lags
+    /// further behind than the shard's earlier read of the room reached back.
     pub(crate) fn note_shown<'f>(&mut self, room: &RoomKey, key: ConnKey, frames: impl Iterator<Item = &'f Frame>) {
         let undelivered =
             frames.take_while(|_| self.has_frames(room)).filter_map(|frame| match self.marker_of(frame) {
@@ -44,7 +45,8 @@ impl Sequencer {
         }
     }
 
-    /// The connections that a marker must skip because of [`Sequencer::note_shown`].
+    /// The connections that must not get message `number` of the worker on `link`, because they have already received
+    /// it, or a later one of that worker, in the history of `room`.
     pub(crate) fn shown(&self, link: LinkId, number: u64, room: &RoomKey) -> impl Iterator<Item = ConnKey> {
         let shown = self.publishers.get(&link).into_iter().flat_map(|publisher| &publisher.shown);
         shown.filter(move |(_, of, newest)| number <= *newest && of == room).map(|(key, ..)| *key)
