@@ -48,7 +48,7 @@ async function arrive(url, size) {
 async function measure(url, size) {
   assert.ok(await servesPage(url), "the idle server must serve its page");
   const clients = await arrive(url, size);
-  // The result reports the clients that have not upgraded by then.
+  // Wait for the upgrades to WebSocket. A timeout is no error, because the result reports how many have succeeded.
   await until(() => clients.every(hasWebSocket), SETTLE_MS, () => "").catch(() => {});
   const connected = clients.filter((client) => client.connected);
   const upgraded = clients.filter(hasWebSocket).length;

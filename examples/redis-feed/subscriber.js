@@ -1,4 +1,4 @@
-// The same application as it runs on stock servers, where each process has its own Redis subscriber.
+// Adds a Redis subscriber to each process of server.js, as an application on stock Socket.IO servers would.
 // In a cluster, each client receives one copy of an event from every process.
 
 import { createClient } from "redis";

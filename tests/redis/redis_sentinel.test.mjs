@@ -89,7 +89,7 @@ test("the bridge uses the promoted replica while another one still synchronizes"
   t.after(() => sentinel.destroy());
   await until(() => sentinel.sendCommand(["SENTINEL", "FAILOVER", "main"]).catch(() => false), WAIT_MS, () => "a failover");
   await servers[0].kill();
-  // The promotion closes all clients of that server, and would fail a publish that is under way.
+  // Publish only after the replica has become the primary, because its promotion closes all its client connections.
   await until(() => promoted.info("replication").then((text) => text.includes("role:master"), () => false), WAIT_MS, () => "the promotion");
   await carries(servers[1], socket, "after");
   assert.match(JSON.stringify(await sentinel.sendCommand(["SENTINEL", "MASTERS"])), /failover_in_progress/);

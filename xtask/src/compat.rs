@@ -4,7 +4,7 @@
 //! build of the release. Only the check of its Rust examples needs the history. A deliberate break deletes its names
 //! from the list by hand, and `--record` is for a new release.
 //!
-//! Invariant: the list and the current names come from the same code.
+//! Invariant: one function, `collect`, extracts both the release's names and the current ones.
 
 mod command_line;
 mod examples;
@@ -45,7 +45,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(true)
 }
 
-/// The `compat` step of `cargo xtask test`: everything except the Rust examples. Each kind of name counts as a test.
+/// The `compat` step of `cargo xtask test`: checks that the latest release's public names still exist. Each kind of
+/// name, such as the HTTP routes, counts as one test.
 pub(crate) fn names() -> Result<Count> {
     let text = fs::read_to_string(run::root().join(RECORD)).with_context(|| format!("cannot read {RECORD}"))?;
     let text = text.strip_prefix(&heading());
@@ -72,7 +73,7 @@ fn heading() -> String {
     )
 }
 
-/// The names that a tree and its binaries expose.
+/// The public names of a source tree and its binaries, such as flags, HTTP routes, metrics and configuration keys.
 fn collect(tree: &Path, binaries: &Path) -> Result<Surface> {
     let mut surface = Surface::default();
     command_line::add(binaries, &mut surface)?;

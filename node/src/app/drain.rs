@@ -37,22 +37,23 @@ use crate::{
 const DISCONNECT_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The extra time after the drain window for the last connections to close.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
-/// The time that is added in worker mode, where a closed connection still receives what its client has written.
+/// The time added to `DRAIN_GRACE` on a node with workers, where a closing connection still reads its client's input.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
-/// The extra time after the drain window for an instance without a persistent volume, which may be killed within
-/// seconds. It replaces `DRAIN_GRACE` and `LAST_INPUT_MAX`.
+/// How long the last connections get to close after the drain window, on an instance without a persistent volume. It
+/// replaces `DRAIN_GRACE` and `LAST_INPUT_MAX`, because such an instance may be killed within seconds.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling start`, how long a drain waits for polling clients to fetch their last packets, after the workers'
 /// last connection has closed.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
-/// How long a balancer's keep-alive connections can end with a response. Closing an idle one races with its next request.
+/// Under `starling start`, how long a draining cluster member waits for its HTTP keep-alive connections to end after a
+/// response. Closing an idle one could fail a request that the load balancer is just sending.
 const LAST_REUSE_MAX: Duration = Duration::from_secs(1);
 /// How long the node stays up after handing over its last slot, to reply to the new owners' presence queries, which
 /// arrive within a second.
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 /// How long forwarded requests have to finish after all connections have closed.
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
-/// The same for requests to `server.upstream`. An event stream always takes this long.
+/// How long a shutdown waits for requests to `server.upstream` to finish. An event stream always takes this long.
 const UPSTREAM_REQUESTS_MAX: Duration = Duration::from_secs(5);
 /// The minimum time that requests forwarded to the application get to finish after the application has stopped, under
 /// `starling start`.
@@ -121,7 +122,8 @@ async fn close_with_application(context: &Arc<Context>, application: &Supervisor
     });
 }
 
-/// Under `starling start`, relays the rest of the responses after the application has stopped.
+/// Under `starling start`, waits until the HTTP responses of the stopped application have been relayed to their
+/// clients, or a timeout has passed.
 pub(super) async fn finish_pages(context: &Context, stop_began: Instant) {
     if context.settings().config.has_application() {
         let left = UPSTREAM_REQUESTS_MAX.saturating_sub(stop_began.elapsed());

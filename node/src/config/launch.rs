@@ -31,7 +31,8 @@ pub(crate) struct Launch {
     pub(crate) local_servers: Vec<String>,
     /// `--port`: the port on which the application listens.
     pub(crate) port: Option<u16>,
-    /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.
+    /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor gives the first worker key to the
+    /// application's processes, and the first admin key to trusted local commands.
     pub(crate) keys: Vec<HeldKey>,
     /// Set if the node is in a cluster of identical instances.
     pub(crate) instance: Option<Instance>,
@@ -107,7 +108,7 @@ impl NodeConfig {
     /// Whether the node runs under `starling start`. The application then behaves as it does without Starling:
     ///
     /// - `PORT` and the like are unchanged, and the node listens where the application requests.
-    /// - Forwarding headers are unchanged, and a request's peer is the caller.
+    /// - Forwarding headers are unchanged, and a request's remote address is that of its sender, not that of the node.
     /// - A limit that a stock server lacks applies only if it is configured.
     /// - Compression, header size, keep-alive and `serveClient` are the application's.
     /// - The application's adapter stays in use, unless `--adapter` selects another mode.

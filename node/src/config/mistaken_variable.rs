@@ -54,8 +54,8 @@ pub(crate) fn variable_meant_by(name: &str) -> Option<String> {
     keys().find(|key| letters(key.path) == wanted).map(Key::variable)
 }
 
-/// An error if `name` is a configuration key's variable with the wrong separators or case, and the environment `all`
-/// lacks the correct spelling.
+/// An error if `name` is a configuration key's variable with the wrong separators or case. `None` if its value is
+/// empty, or the environment `all` also has the correct spelling.
 pub(super) fn misspelt(name: &str, value: &str, all: &[(String, String)]) -> Option<Problem> {
     let meant = variable_meant_by(name).filter(|meant| !value.is_empty() && all.iter().all(|(set, _)| set != meant))?;
     let problem = Problem::new(Code::UnknownKey, format!("the variable {name} sets no key"));

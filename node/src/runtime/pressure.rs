@@ -105,8 +105,8 @@ impl Shortage {
         // A container that swaps has nothing available, whatever the node does.
         let least = limit / 100;
         let holds_much = growth.max(http_bytes) > least.max(available / 4);
-        // Reserve at least an eighth of the node's resident memory, so that the limit on HTTP connections applies
-        // before the first level of memory pressure, which affects all clients.
+        // `reserve` is the memory that HTTP connections must leave free. It grows with the node's resident memory, so
+        // that their limit applies before the node refuses all new clients for lack of memory.
         let reserve = ((limit / 25).max(holding.resident / 8) + connections * SOCKET_BYTES).min(limit / 100 * 15);
         let http_bytes_max = (http_bytes + available).saturating_sub(reserve).max(least);
         Shortage {

@@ -100,8 +100,8 @@ impl Settings {
         self.config.workers.recovery_window_for(millis) + RENEW_INTERVAL + self.heartbeat()
     }
 
-    /// The policy by which the store retains messages when it opens. No worker has linked by then, so it allows for the
-    /// longest recovery window that one can request, and for the events of an earlier start with history.
+    /// The retention policy with which the store opens, before any worker has connected. It keeps messages for the
+    /// longest recovery window that a worker may request, and keeps the history from the application's earlier runs.
     pub(crate) fn store_policy(&self) -> Policy {
         let retention = WorkerRetention::default();
         if self.config.workers.enabled {

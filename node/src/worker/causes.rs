@@ -41,17 +41,17 @@ use crate::{
     },
 };
 
-/// A link pauses while operations that causally precede its next one are missing. This is how often it then counts the
-/// elapsed time against the time budget of the instances that should send them.
+/// How often a link that waits for causally earlier operations checks whether to give up. Each instance may delay other
+/// links only for a limited time, its *time budget*, and each check deducts the time waited from that budget.
 const TICK: Duration = Duration::from_millis(10);
-/// The most waiting time that one `TICK` counts against another instance's time budget. A longer tick means that this
-/// node itself has stalled.
+/// The most time that counts as waiting between two checks of a paused link, which are normally `TICK` apart. A longer
+/// gap means that this node itself has stalled, which must not count against the instance that the link waits for.
 const CHARGE_MAX: Duration = Duration::from_millis(30);
-/// How long a link may wait for causally earlier operations before the delay counts against the time budget of the
-/// instance that should send them. Even healthy instances delay some frames.
+/// How long a link may wait for causally earlier operations without counting the instance that should send them as
+/// late. Even healthy instances delay some frames.
 const FREE_LAG: Duration = Duration::from_millis(10);
-/// The longest pause of a link for one list of causal dependencies. This limit matters when the missing operations are
-/// on a link that is still processing input, because no instance's time budget pays for such a delay.
+/// How long a link waits for one list of causal dependencies before it starts to skip those that are missing. A wait
+/// for a late instance ends sooner. This limit is for operations that are queued on another busy link of this node.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A link stops waiting for another worker's or emitter's bulk join, leave or disconnect once it has waited
 /// `REMOVAL_LAG_MAX` in total, and the link that should bring the operation has had no input for `REMOVAL_QUIET`.
@@ -81,7 +81,7 @@ pub(crate) struct SenderProgress {
     pub(crate) has_linked: bool,
     /// The position (sequence number) of the last operation that this node has sent to its shards.
     pub(crate) passed: u64,
-    /// All bulk joins, leaves and disconnects up to this position have been applied, or have timed out.
+    /// The sequence number up to which every bulk join, leave and disconnect has been applied, or has timed out.
     pub(crate) reached: u64,
     /// How long the link of this worker or emitter feed has had no input.
     quiet: Duration,
@@ -129,7 +129,8 @@ impl Causes {
 
 /// Tracks bulk joins, leaves and disconnects, which the names here call *removals*.
 impl Causes {
-    /// The position of the last known bulk join, leave or disconnect of each worker and emitter feed except `own`.
+    /// The sequence number of the last bulk join, leave or disconnect of each worker and emitter feed except `own`.
+    /// Operations that arrived long ago are omitted.
     pub(crate) fn removals(&self, own: u64) -> Stamp {
         self.0.lock().removals_mut().stamp(own, clock::now())
     }
@@ -163,8 +164,8 @@ impl Causes {
         self.0.lock().is_overtaken(bulk)
     }
 
-    /// The overdue bulk joins, leaves and disconnects that name one of the rooms in `later`. A later operation has
-    /// changed the members of those rooms, so the overdue ones may now affect other sockets.
+    /// The bulk joins, leaves and disconnects that this node has stopped waiting for, and that name one of the rooms in
+    /// `later`. A later operation has changed the members of those rooms, so they may now affect other sockets.
     ///
     /// The result is grouped by the worker or emitter feed that issued them, and omits `own`.
     pub(crate) fn affected_by(&self, own: u64, later: ChangedRooms<'_>) -> Vec<(u64, Vec<Arc<Bulk>>)> {
@@ -280,8 +281,8 @@ impl Sender<'_> {
         self.collected = self.collected.max(position);
     }
 
-    /// Makes the operations that the link has read causal dependencies of what this node sends next. Call it before
-    /// sending them to the shards, because a client can react to them at once.
+    /// Records the operations that the link has read as causal dependencies of what this node sends next. Call it
+    /// before sending them to the shards, because a client can react to them at once.
     pub(crate) fn begin_flush(&self) {
         if self.is_stamped && self.collected > self.passed {
             self.causes.note_seen(self.source, self.collected);
@@ -333,8 +334,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Charges the time just `waited` to the instances of the `late` workers and emitter feeds. Returns the members of
-    /// `late` whose instance has used up its time budget.
+    /// Adds `waited` to the time for which the instances of the `late` workers and emitter feeds have delayed this
+    /// node's links. Returns the members of `late` whose instance has reached the limit for such delays.
     fn charge(&mut self, mut late: Vec<u64>, waited: Duration) -> Vec<u64> {
         let free = FREE_LAG.checked_sub(self.lag);
         self.lag += waited;

@@ -16,8 +16,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Acceptance {
     /// Headers to add to the handshake response.
     pub(crate) headers: HeaderMap,
-    /// What the application's middleware did with the request. `None` if the node did not request this, or the worker
-    /// is too old to report it.
+    /// What the application's middleware did with the handshake. `None` unless the node has requested this report,
+    /// which it needs to move the session to another node. A worker that is too old never sends it.
     pub(crate) findings: Option<Findings>,
 }
 

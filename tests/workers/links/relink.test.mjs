@@ -139,8 +139,8 @@ describe("a worker that loses links", () => {
   test("if it is gone, a node takes its last operations from the others, and repeats none if it returns", async () => {
     const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead");
     each([relays[0]], "mute");
-    // Send this event before the bulk joins and leaves. After them, it would make the node close the client whose rooms
-    // they change.
+    // Send the stored events first. A node delivers a stored event only after the bulk joins and leaves that its peers
+    // have. The muted node will not receive those below in time, and would disconnect the client that they affect.
     send(["chat:dead"]);
     await arrived();
     shaky.io.socketsJoin(["later", "left"]);

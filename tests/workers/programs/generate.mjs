@@ -31,12 +31,15 @@ const roomOrUser = (unusual) => weighted([5, roomOf(unusual)], [1, userId]);
 /** @param {fc.Arbitrary<any>} room */
 const recipients = (room) => weighted([3, list(room, 1, 1)], [2, list(room, 0, 3)]);
 /**
- * Generates a `turn` step, which is one call of the application during an outage. The two running instances make the
- * calls alternately, and `shift: 1` gives a call to the other one.
+ * Generates a `turn` step: one Socket.IO call that the application makes while one instance is cut off or paused. The
+ * two healthy instances make the calls alternately, and `shift: 1` swaps them for this call.
  * @param {fc.Arbitrary<any>} operation
  */
 const turnOf = (operation, mayBeJob = false) => step("turn", { by: mayBeJob ? mostly("act", "job") : fc.constant("act"), shift: mostly(0, 1), operation });
-/** A `turn` step that runs in the process of a user. @param {fc.Arbitrary<any>} operation */
+/**
+ * Generates one Socket.IO call (a `turn` step) by the process that serves the client `user`.
+ * @param {fc.Arbitrary<any>} operation
+ */
 const ownTurnOf = (operation, user = below(USERS)) => step("turn", { by: fc.constant("act"), user, operation });
 
 /** @param {Family} family @returns {Vocabulary} */

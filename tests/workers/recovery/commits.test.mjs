@@ -19,7 +19,7 @@ describe("a recovery on a node without members of a history room", () => {
     const isToFirst = (socket) => socket.remotePort === Number(new URL(nodes[0].admin).port);
     const submitting = connects.mock.calls.map((call) => call.this).filter(isToFirst);
     const client = await connect(nodes[1]);
-    // A worker picks a random node for its stored events, and keeps using that node.
+    // Make the worker send its stored events to the first node. It picks that node at random, and then keeps using it.
     const random = t.mock.method(Math, "random", () => 0);
     delayed.io.to("chat:late").emit("said", "first");
     random.mock.restore();

@@ -15,7 +15,7 @@ await isolate();
 const names = ["instances", "megabytes", "cache", "rooms", "steps", "seconds", "rate", "only"];
 const { values } = parseArgs({ options: Object.fromEntries(names.map((name) => [name, { type: "string" }])) });
 const { instances, megabytes, cache, rooms, steps, seconds: duration, rate } = Object.fromEntries(names.map((name) => [name, Number(values[name])]));
-/** The events of one batch, and the rooms over which a stream is spread, so that it reaches most slots. */
+/** The number of events in a batch, and the number of rooms that the scenario "events" uses to reach most slots. */
 const [BATCH, STREAM_ROOMS] = [300, 6000];
 
 /** @typedef {import("socket.io-client").Socket} Socket */
@@ -63,7 +63,8 @@ async function run(service, containers, scenario) {
 
   const texts = await Promise.all(service.instances.map((one) => one.metrics()));
   const evicted = (/** @type {string} */ kind) => sum(texts.map((text) => metric(text, `memory_evicted_bytes_total{kind="${kind}"}`)));
-  // A disk store keeps the oldest rooms when its index is full, and a memory store keeps the newest.
+  // Test the replay of a room that is still stored. A disk store with a full index keeps the oldest rooms, and a memory
+  // store keeps the newest.
   let replayed = 0;
   const room = evicted("unstored") > 0 ? roomOf(0) : lastRooms.at(-1);
   await service.instances[0].connect({ auth: { room } }, (socket) => socket.on("step", () => (replayed += 1)));

@@ -56,8 +56,9 @@ export async function startPair(test, language, env, { ofB = {}, sticky = false,
   }
 
   /**
-   * Creates a client whose requests after the handshake alternate between the instances. They begin when `requestsAfter`
-   * resolves, by default after the reply to the upgrade, so that no result depends on the length of the node's hold.
+   * Creates a client whose polling requests after the handshake alternate between the instances. They begin when
+   * `requestsAfter` resolves. By default they begin after the reply to the WebSocket upgrade, so that no result depends
+   * on how long the node delays polling requests while it waits for the WebSocket.
    */
   function open({ requestsAfter, upgradeAfter, onWebSocket, ...options } = {}) {
     const agent = Object.assign(new Agent(), tls && { protocol: "https:" });
@@ -96,7 +97,7 @@ export async function startPair(test, language, env, { ofB = {}, sticky = false,
     }
   }
 
-  // The first handshake of a process is slow, and a move has a time limit.
+  // Warm up both processes. A first handshake is slow, and could exceed the time limit for moving a session.
   for (const instance of [a, b]) (await instance.connect({ auth: { name: "first" } })).disconnect();
   if (!sticky) await crossPolls();
   rmSync(join(shared, "log"), { force: true });

@@ -1,4 +1,5 @@
-// An application whose guards `GUARDS` selects. Each client receives what its instance knows of it.
+// A test application. The variable `GUARDS` selects its handshake checks, such as middleware or `allowRequest`. Each
+// client receives the event `you`, with the name of its instance and the user that the instance has identified.
 
 import { randomUUID } from "node:crypto";
 import { appendFileSync, mkdirSync, readFile, writeFile } from "node:fs";
@@ -65,7 +66,7 @@ const io = new Server(server, {
   ...(GUARDS === "allowRequest" && { allowRequest }),
 });
 if (GUARDS === "files" || GUARDS === "memory") for (const middleware of [sessions, guard]) io.engine.use(middleware);
-// With a listener of its own, the HTTP server gets each handshake too.
+// An extra `request` listener makes the worker run each handshake through the HTTP server, not only through Engine.IO.
 if (GUARDS === "listener" || GUARDS === "memory") server.prependListener("request", (request) => (request.isSeen = true));
 if (GUARDS === "counter") {
   io.engine.use((request, _, next) => {

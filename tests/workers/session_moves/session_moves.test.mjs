@@ -38,7 +38,8 @@ test("without handshake checks every session moves, and the metrics count it onc
   assert.deepEqual((await counters()).map((value, index) => value - before[index]), [1, 1, 0, 0]);
   assert.deepEqual([log(), await metric("connections")], [["use ann"], 1]);
 
-  // Requests that arrive half a second after the handshake are held for a second, and then follow the session.
+  // The node delays these polling requests for up to a second, until the WebSocket has moved the session to `b`. It
+  // then forwards them there.
   const requestsAfter = pause(500);
   const early = open({ requestsAfter, upgradeAfter: requestsAfter.then(() => pause(100)) });
   const replies = Promise.all(["one", "two"].map((text) => echo(early, text)));
@@ -52,7 +53,7 @@ test("without handshake checks every session moves, and the metrics count it onc
   poller.disconnect();
   await count(2);
 
-  // A WebSocket that arrives after the hold is relayed.
+  // If a WebSocket arrives after the node has served the session's polling requests, it is relayed instead.
   let release;
   const slow = open({ requestsAfter: true, upgradeAfter: new Promise((resolve) => (release = resolve)) }).on("connect", () => release());
   assert.deepEqual((await upgraded(slow)).you, { instance: "a" });
@@ -102,7 +103,7 @@ test("a repeated handshake counts against workers.connect_rate", async (t) => {
   const sockets = await Promise.all([...Array(12).keys()].map(() => upgraded(open())));
   await b.connect();
   const times = log().filter((line) => line.startsWith("handshake b")).map((line) => Number(line.split(" ")[2]));
-  // The rate allows a burst of two. A late process can only make the times later.
+  // After a burst of two, the handshakes on `b` must keep to the rate. A slow machine only delays them, which passes.
   assert.ok(times.every((time, index) => time - start >= ((index - 2) * 1000) / RATE), `${times.map((time) => time - start)}`);
   assert.ok(sockets.some(({ you }) => you.instance === "b"));
 });

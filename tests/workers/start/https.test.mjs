@@ -69,7 +69,10 @@ test("the node serves the application's chain, keeps its guard, and follows its 
   assert.doesNotMatch(app.output, /PRIVATE KEY/);
 });
 
-/** Starts a site as a worker, with functions that take a ticket for each version of TLS, and that present those tickets. */
+/**
+ * Starts an HTTPS application as a worker. In the result, `tickets()` opens a TLS session for each TLS version, and
+ * `resumed(sessions)` counts how many of those the server resumes.
+ */
 async function resuming(t, options) {
   const app = await service(t, site({ ...FIRST, sessionIdContext: "chat", ...options }).replace(/"ticketKeys":("\w+")/, "ticketKeys: Buffer.from($1)"), ["--adapter", "replace"]);
   await linked(app);
@@ -133,7 +136,7 @@ test("a flag is refused for a server that requests client certificates", async (
 });
 
 test("the reason for a stock server names its TLS rule, or else a flag", async () => {
-  // The test runner passes the default of each option as a flag, also --tls-cipher-list.
+  // Clear the test runner's flags. They include `--tls-cipher-list`, which would count as a custom TLS setting.
   process.execArgv = [];
   const { obstacleInTls } = await import("../../../worker/js/dist/preload/https.js");
   const create = (options) => createServer({ cert, key, ...options });

@@ -26,7 +26,7 @@ class Client {
   #session = "";
   #socket;
 
-  /** `apps` has the instance of the handshake, and that of all later requests. */
+  /** `apps` has two instances: the first receives the handshake, and the second all later requests. */
   constructor(apps, agent) {
     [this.#apps, this.#agent] = [apps, agent];
   }

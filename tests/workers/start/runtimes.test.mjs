@@ -1,4 +1,5 @@
-// Applications whose runtime loads modules in its own way, restricts them, or ignores the preload.
+// Tests applications whose runtime loads modules in its own way, restricts access to them, or ignores the option with
+// which Starling preloads its worker package.
 
 import assert from "node:assert/strict";
 import { copyFileSync } from "node:fs";

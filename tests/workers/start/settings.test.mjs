@@ -69,7 +69,7 @@ describe("settings", { concurrency: 2 }, () => {
   test("the PYTHONPATH of an environment file applies under node, and is refused under uv", async (t) => {
     const [node, uv] = await Promise.all([Application.create(t), Application.create(t)]);
     const program = join(node.folder, "starling");
-    // Starling sets the variable only if the Python package was installed with it.
+    // Fake an installation with the Python worker package, because Starling sets `PYTHONPATH` only if it has that.
     await mkdir(join(node.folder, "lib/starling/python"), { recursive: true });
     await link(starling(), program).catch(() => copyFile(starling(), program));
     for (const app of [node, uv]) app.write(".env", "PYTHONPATH=src # the sources\n");

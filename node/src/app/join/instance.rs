@@ -24,8 +24,8 @@ pub(super) fn next_step(census: &Census, is_overdue: bool, is_blocked: bool) -> 
         Some(seeds) if seeds.listed <= usize::from(seeds.lists_self) => Step::Serve,
         // If others are silent, they may be the ones that serve, or have another secret.
         Some(seeds) if seeds.unreached.is_empty() && census.present.len() > 1 => Step::Serve,
-        // Without `cluster.expected_nodes`, refuse to serve while a peer replies only over TCP. With that setting, a
-        // majority of the expected nodes decides instead.
+        // A peer that replies only over TCP is running, but cannot join this node, so serving would split the rooms.
+        // With `cluster.expected_nodes` this check is skipped, because a majority of the expected nodes decides.
         Some(_) if is_overdue && is_blocked && census.configured == 0 => Step::Halt,
         Some(_) | None if is_overdue => Step::Serve,
         Some(_) | None => Step::Wait,

@@ -35,7 +35,8 @@ pub(super) const HIDDEN: &str = "would have no effect, because Starling also set
 /// What Node.js and Deno print about a missing permission.
 const DENIALS: [&str; 3] = ["ERR_ACCESS_DENIED", "NotCapable", "run again with the --allow-"];
 
-/// Adds the preload to the `existing` options of a command that runs in `directory`.
+/// Sets the `NODE_OPTIONS` of a command that runs in `directory`, so that Node.js loads the worker package before the
+/// application. The variable's `existing` value is kept.
 pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsString>) {
     let program = Path::new(command.as_std().get_program());
     if let Some(preload) = find_preload(directory, &own_program()) {

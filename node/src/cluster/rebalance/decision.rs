@@ -21,7 +21,7 @@ const NOTICED_S: u64 = 2;
 /// An overload that begins within this many seconds after clients were moved off another node may be caused by those
 /// clients.
 const FOLLOWS_S: u64 = 600;
-/// For this many seconds after a rebalance, a node that it has overloaded may disconnect the clients that it gained.
+/// If a rebalance overloads a node with the moved clients, that node has this many seconds to disconnect some again.
 pub(super) const OVERSHOOT_S: u64 = 120;
 /// Connections count as uneven if a node's count differs from the mean by more than this percentage, and by more than
 /// random balancing explains.
@@ -135,8 +135,8 @@ pub(super) fn for_overload(nodes: &[LoadReport], even: &Plan) -> Decision {
         .unwrap_or(Decision::Stay)
 }
 
-/// Plans a correction if the load balancer has sent too many clients of a recent rebalance to one node. The first node
-/// that disconnected clients in that rebalance coordinates.
+/// Plans a correction if the load balancer has sent too many clients of a recent rebalance to one node. The coordinator
+/// is the first entry of `nodes` that disconnected clients in that rebalance.
 fn overshoot(nodes: &[LoadReport], even: &Plan) -> Option<Move> {
     let leader = nodes.iter().position(|it| it.recent_relief_s().is_some())?;
     let moved_s = nodes.iter().filter_map(LoadReport::recent_relief_s).max()?;

@@ -133,8 +133,8 @@ impl Subscriber<'_, '_> {
         }
     }
 
-    /// Whether no other node subscribes to the election channel. Waiting for a leader's heartbeat would then only lose
-    /// messages.
+    /// Whether no other node subscribes to the Redis channel on which the bridge's leader is elected. This node then
+    /// claims leadership at once, because messages from Redis are lost while there is no leader.
     async fn is_first_node(&mut self) -> Result<bool, LinkError> {
         match self.link.query(&[b"PUBSUB", b"NUMSUB", self.bridge.channels.election().as_bytes()]).await {
             Ok(reply) => Ok(matches!(reply[..], [_, Part::Integer(0)])),

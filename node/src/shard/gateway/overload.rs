@@ -5,7 +5,8 @@
 //! - The connections that have been idle longest go first. Those that wait for a reply go last. None is shed twice.
 //! - When workers are overloaded the order is arbitrary, because closing idle connections would remove no load. If a
 //!   rebalance has sent this node too many clients, the newest go first, because those have just been moved.
-//! - WebSockets that this node forwards count as connections. The session's node closes them, behind its last output.
+//! - A drain also ends the WebSockets that this node forwards to other nodes. The node that has the session closes such
+//!   a WebSocket, after sending its remaining output.
 //! - Memory is relieved in small steps, so that no more connections are closed than necessary.
 
 use std::{

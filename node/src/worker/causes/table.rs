@@ -1,8 +1,8 @@
 //! How far this node has got in the operations of each sender (a worker, or one node's emitters), and which senders a
 //! link must wait for. It reads no clock.
 //!
-//! Invariant: a sender's entry stays for longer than stamps name it. So if a stamp names a sender without an entry,
-//! that sender is about to link.
+//! Invariant: a sender's entry outlives the period in which other operations list that sender as a causal dependency.
+//! So a listed sender without an entry has not connected to this node yet, and is worth waiting for.
 
 use std::{
     collections::BTreeMap,
@@ -227,14 +227,14 @@ impl Table {
         stamp.iter().map(|(source, _)| *source).filter(is_late).collect()
     }
 
-    /// Charges the instance of `source` for delaying a link from `since` until `now`. Returns whether its time budget
-    /// is used up.
+    /// Records that the instance of the worker or emitter feed `source` has delayed a link from `since` until `now`.
+    /// Returns whether that instance has reached the limit for such delays.
     pub(super) fn charge(&mut self, source: u64, since: Instant, now: Instant) -> bool {
         self.allowance_of(source).charge(since, now)
     }
 
-    /// Stops all links, for a while, from waiting for the instance of the worker or emitter feed `source`. Returns
-    /// false if they had stopped already.
+    /// Makes all links skip, for a while, their causal dependencies on the instance of the worker or emitter feed
+    /// `source`. Returns false if they skip them already.
     pub(super) fn exempt(&mut self, source: u64, now: Instant) -> bool {
         self.allowance_of(source).exempt(now)
     }

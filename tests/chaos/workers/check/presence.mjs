@@ -1,4 +1,5 @@
-// Checks the list that the application has built from `online` and `offline`, and that only a user's own change causes an event.
+// Checks the list of online users that the application has built from the events `online` and `offline`. Also checks
+// that such an event occurs only for a user who was really disconnected, unless a process has just failed.
 //
 // record.presence  {offlineAfter, signIn, events: [{user, online, source, at}], comparisons: [{at, missing, extra}], visitors}, where
 //                  a visitor is like a client, one for each tab. It is absent if the trial has no presence

@@ -20,7 +20,8 @@ type BindOptions = WorkerOptions & { report: Report };
 const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
 
 /**
- * Throws if the application has a check that the handshakes from a node would bypass. Without `requireGuards`, warns.
+ * Throws if the application has a check that the handshakes from a node would bypass. If `requireGuards` is false, only
+ * warns.
  */
 export function checkGuards(io: Server, stock: unknown, { requireGuards = true, report }: BindOptions): void {
   const guard = io.httpServer ? skippedGuard(io.httpServer) : stock && "the HTTP server in front of io.bind(engine)";

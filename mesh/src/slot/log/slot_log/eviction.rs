@@ -2,10 +2,10 @@
 //!
 //! The *watermark* is an upper bound on the last offset of every room that is no longer in memory.
 //!
-//! Invariant: only the owner raises the watermark. A copy does not know which rooms have members, and after a takeover
-//! the members of a quiet room would take a higher watermark for a gap. So a copy keeps the last offsets of expired
-//! rooms until the owner sends it the watermark, together with the rooms that remain below it. The one exception is a
-//! copy whose node would otherwise run out of memory.
+//! Invariant: only the owner raises the watermark. The next frame of an evicted room names the watermark as its
+//! predecessor, so any members of that room would see a gap, and only the owner knows which rooms have members. A copy
+//! therefore keeps the last offsets of expired rooms until the owner sends it the watermark, together with the rooms
+//! that remain below it. The one exception is a copy whose node would otherwise run out of memory.
 
 use std::time::Instant;
 

@@ -15,14 +15,15 @@ use crate::{
 /// because they visit every room. They need no timer, because the caches do not grow while the shard is idle.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The longest pause between two checks. It is short, because a few caches can quickly fill a small container.
+/// The longest pause between two checks of the message caches' sizes. It is short, because a few caches can quickly
+/// fill a small container.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Caches {
     next_check: Option<Instant>,
-    /// The bytes that this shard's caches, room records and indexes used at the last check. Each is measured only while
-    /// it has a limit, and is 0 otherwise.
+    /// The bytes that this shard's message caches, room state and deduplication indexes used at the last check. The
+    /// caches count as 0 while they have no limit, and the other two while the room state has none.
     held: Shares,
 }
 

@@ -18,7 +18,7 @@ use crate::{
 /// After a client reconnects, its joins count as rejoins if their handler starts within this time of the socket's
 /// connection. A rejoin does not replay the events that the client already has.
 const REJOIN_WINDOW: Duration = Duration::from_secs(5);
-/// The maximum age that a worker reports for the application's handler that makes a join.
+/// With a join, a worker reports how long the application's handler has been running. This is the most that it reports.
 const HANDLER_MAX: Duration = Duration::from_secs(10);
 /// How long a reconnected client's new session keeps the room offsets from its previous recovery token. They show which
 /// events a replay can omit, so they must outlast the latest possible rejoin and its replay.
@@ -30,7 +30,7 @@ pub(crate) enum Need {
     All,
     /// Only the events that the client lacks, according to the recovery token of its previous session.
     Rest,
-    /// No events: the client has reconnected, but no token shows which ones it has.
+    /// No events: the client has reconnected, but without a usable recovery token to show which events it already has.
     Nothing,
 }
 

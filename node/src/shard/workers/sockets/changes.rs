@@ -126,9 +126,10 @@ pub(crate) struct Selection {
     /// The selected connections. For a join or leave, the issuing worker's own sockets are selected by their rooms as
     /// that worker knows them, which can lag behind this node's tables.
     pub(crate) selected: Keys,
-    /// The issuing worker's own connections that this node's tables select, while a `JOINED` or `LEFT` frame for them
-    /// is still unconfirmed. The operation is applied to them as if another worker had issued it, because a remote
-    /// worker may have learned of that join or leave by another path.
+    /// The issuing worker's own connections that match the target on this node, and have a room change (a `JOINED` or
+    /// `LEFT` frame) that the worker has not confirmed yet. The worker may have learned of that change by another path,
+    /// and so have meant to include them. They are therefore treated as if another worker had issued the operation.
+    /// Empty if this node supervises the worker.
     pub(crate) crossed: Vec<ConnKey>,
 }
 

@@ -17,8 +17,8 @@ from .._wire.environ import TICKET, opens_websocket
 from .findings import has_middleware
 from .replay import ORIGIN_CHECKED, Headers, Replay
 
-# The response header that shows that a replayed handshake has reached Engine.IO in another process on the same port.
-# Its value is the random id of that handshake.
+# A worker replays each client's handshake as a request to the application's port, which several processes may share. If
+# another process receives that request, it responds with this header, set to the request's random id.
 SIBLING_HEADER = "starling-arrived"
 _DIRECT_CLIENT = "This server runs behind Starling. Connect to a Starling node."
 
@@ -65,7 +65,7 @@ class Arrivals:
         return await response if inspect.isawaitable(response) else response
 
     def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
-        """Replaces `eio._cors_allowed_origins`, to allow for a node's own origin check on a replayed handshake.
+        """Replaces `eio._cors_allowed_origins`, to skip the default origin check if a node has already made it.
 
         A prefix of the handshake's random id (its ticket) shows whether the node has checked the origin. Unlike local
         state, the prefix also reaches another process on the same port.

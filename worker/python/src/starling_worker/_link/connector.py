@@ -61,7 +61,7 @@ class Connector:
             if link.should_give_way and link.reached is not None and link not in self._probes:
                 self._probes[link] = Probe(link.address, link.reached, self._open_socket)
             elif isinstance(envelope, Ended) and envelope.cause == UNREACHABLE:
-                # Keep dialling: if UDP is blocked, the nodes stop listing each other, but may still respond over TCP.
+                # Keep dialling. If UDP is blocked, a node drops out of the cluster, but may still respond over TCP.
                 self.attempt(link.address, link.node)
         return link
 
@@ -83,7 +83,7 @@ class Connector:
         link.fail(StarlingError(RETURNED, "a link over QUIC replaces it"))
 
     def take_outcomes(self, links: Container[Link]) -> Iterator[Link]:
-        """Yields the link of each finished attempt or replacement.
+        """Yields the link from each finished attempt to dial a node, and each link that replaces an ended one.
 
         Unless a link has failed, the caller must send its `HELLO` before taking the next.
         """
