@@ -28,7 +28,10 @@ const GROWTH = 1.25;
 /** The most users of a run: `loadtest` reserves up to four local ports for each, and Linux has 28,232 by default. */
 const USERS_MAX = 6900;
 
-/** Every journey has whole groups with a multiple of ten. @type {(users: number) => number} */
+/**
+ * Rounds a number of users up to a multiple of ten, which fills whole groups in every journey (`group` is 2 or 5).
+ * @type {(users: number) => number}
+ */
 const inGroups = (users) => 10 * Math.ceil(users / 10);
 
 /**

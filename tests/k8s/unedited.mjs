@@ -11,13 +11,14 @@ import { Pods } from "./pods.mjs";
 import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
 
 /**
+ * The settings with which a trial deploys the application to Kubernetes.
  * @typedef {object} Release
  * @property {"statefulset" | "deployment"} workload
  * @property {"node" | "musl" | "python"} runtime The tag of an image of xtask/src/k8s/application.rs.
- * @property {string} [version] See tests/instances/server.mjs.
+ * @property {string} [version] The `VERSION` of tests/instances/server.mjs: a number, or the name of a defect.
  * @property {number} [replicas]
  * @property {string[]} [replay] The events of `--replay`.
- * @property {boolean} [balance] The chart's value of that name.
+ * @property {boolean} [balance] The Helm chart's `balance` value.
  * @property {boolean} [isReadOnly] Whether the root of the Deployment's container is read-only.
  * @property {number} [lingerS] The Deployment's `--linger`, in seconds.
  * @property {Record<string, string>} [variables] Further variables of the application's container.

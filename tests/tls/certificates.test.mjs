@@ -63,7 +63,7 @@ for (const maxVersion of VERSIONS) {
     return withNodes(1, `${settings(first, other)}\nserver.admin_tls = ${table(first)}`, async ([node]) => {
       const visit = (url, options) => handshake(new URL(url).port, { maxVersion, servername: "b.test", ...options });
       const [{ session }, atAdmin] = [await visit(node.url), await visit(node.admin)];
-      // More visitors than a cache of sessions would hold.
+      // Open more TLS sessions than a server-side session cache would hold. The first session must still resume.
       for (let wave = 0; wave < 15; wave++) await Promise.all([node.url, node.admin].flatMap((url) => Array.from({ length: 20 }, () => visit(url))));
       const again = await visit(node.url, { session });
       assert.deepEqual([again.isResumed, again.response.startsWith("HTTP/1.1")], [true, true]);

@@ -1,7 +1,7 @@
 //! `cargo xtask chaos`: builds and runs the `chaos` crate, which injects faults into real node processes.
 //!
-//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative. The latest
-//! release is always a development build.
+//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative. The previous
+//! release, from which upgrade scenarios start, is always a debug build.
 
 pub(crate) mod workers;
 

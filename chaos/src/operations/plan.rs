@@ -87,8 +87,8 @@ pub(super) struct Step {
     pub(super) changes: Vec<Change>,
 }
 
-/// The steps that take three nodes to the `new` binary, back to the `old` one, and to the new one again. History is
-/// deleted before each restart.
+/// The steps that take three nodes to the `new` binary, back to the `old` one, and to the new one again. The history of
+/// a few rooms is deleted before each restart.
 pub(super) fn upgrade(old: &Path, new: &Path) -> Vec<Step> {
     let rolls = [("upgrade", new), ("roll-back", old), ("upgrade", new)];
     let restarts = rolls.into_iter().flat_map(|roll| (0..SMALL).map(move |node| (roll, node)));

@@ -88,7 +88,10 @@ const marks = (row) =>
 const REPLAY = { flag: "replay", state: "replayed", effect: "Its broadcasts are stored for clients that join later" };
 const RETAIN = { flag: "retain", state: "retained", effect: "Its newest broadcast in each room is sent at every join" };
 
-/** The names of `--replay` and `--retain`. @type {Map<string, typeof REPLAY & StoredName>} */
+/**
+ * The event names that are listed in `--replay` or `--retain`, each with its status.
+ * @type {Map<string, typeof REPLAY & StoredName>}
+ */
 let replayed = new Map();
 
 /** @param {EventRow} row */

@@ -73,8 +73,8 @@ async fn compare(context: &Context, serving_since: Instant) -> bool {
     is_settled
 }
 
-/// Closes all clients, because they may have missed operations up to `position` of a worker or emitter feed that is no
-/// longer linked.
+/// Closes all clients, because they may have missed operations of `sender` up to `position`. `sender` identifies a
+/// worker, or the emitters of one node, and no longer has a link to this node.
 pub(super) fn report_gap(context: &Context, sender: &str, position: u64) {
     replay(context, Hello { start: Start::Gap, ..hello(sender, position) }, Vec::new());
 }

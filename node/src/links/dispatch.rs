@@ -197,8 +197,8 @@ impl<'a> Dispatcher<'a> {
         self.batches.sender().note_drained();
     }
 
-    /// Records which node's emitters send on this link, so that waits for their late operations count against that
-    /// node's time budget.
+    /// Records which node's emitters send on this link. Other links wait for causally earlier operations from that node
+    /// only for a limited total time, and waits for this link count towards that limit.
     pub(super) fn set_node(&mut self, node: NodeId) {
         self.batches.sender().set_node(node);
     }

@@ -49,7 +49,7 @@ impl Fields {
         if value < 1 << 53 { Ok(value) } else { Err(FieldError::Invalid("a number is not below 2^53")) }
     }
 
-    /// Reads the eight-character id of a worker or emitter feed as one number.
+    /// Reads an eight-character sender id as one number. A sender is a worker, or all the emitters of one node.
     pub(super) fn source(&mut self) -> Result<u64> {
         self.0.try_get_u64().map_err(|_| FieldError::Truncated)
     }

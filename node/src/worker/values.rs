@@ -125,8 +125,8 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Creates a write to the hidden room `log`. Without `content`, it deletes the retained event. `share` must hold
-    /// [`Write::bytes`] permits of the byte budget.
+    /// Creates a write of a retained event to `log`, the hidden room that stores it. Without `content`, the write
+    /// deletes the event. `share` must hold [`Write::bytes`] permits of the budget for uncommitted writes.
     pub(crate) fn new(log: RoomKey, stamp: Stamp, content: Option<Content>, share: Arc<OwnedSemaphorePermit>) -> Write {
         Write { log, stamp, content, key: ByteString::new(), _share: share }
     }

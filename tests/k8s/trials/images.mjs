@@ -111,7 +111,8 @@ async function finishGamesInRollout(installation) {
   const [oldPods, old] = [installation.pods.all().map(({ name }) => name), await Promise.all(names("old").map(begin))];
   await installation.update({ version: "2" });
   await installation.rolledOut();
-  // The last old pod gets its signal only after its preStop hook.
+  // Wait until every old pod has had SIGTERM and is serving only its remaining clients. The rollout ends earlier,
+  // because the last old pod first runs its preStop hook.
   for (const pod of oldPods) await waitFor(`${pod} to linger`, async () => (await installation.kubectl("logs", pod)).includes("the instance lingers"));
   for (const { name, players } of old) {
     players.pop().socket.disconnect();

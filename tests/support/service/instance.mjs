@@ -75,7 +75,7 @@ export class Instance {
     });
   }
 
-  /** The text of its metrics. It needs `OPEN_ADMIN_PORT`. */
+  /** Fetches the instance's Prometheus metrics. The instance must have been started with `OPEN_ADMIN_PORT`. */
   async metrics() {
     const response = await fetch(`http://${this.machine.address}:${ADMIN_PORT}/metrics`);
     if (!response.ok) throw new Error(`the metrics of ${this.url} have the status ${response.status}`);

@@ -15,7 +15,10 @@ const EXTENDED = fileURLToPath(new URL("server", import.meta.url));
 const USERS_PER_INSTANCE = Number(process.env.USERS ?? 3);
 const BROKEN = "worker_carried_links_broken_total";
 
-/** Starts instances with users. `prepare` gets each machine first, and may return changes to its release. */
+/**
+ * Starts `size` instances, each on its own test machine, and connects clients to them. `prepare` is called with each
+ * machine first, and may return settings for that machine's instance.
+ */
 async function cluster(t, language, prepare = () => {}, size = 3) {
   const command = script(language, language === "node" ? EXTENDED : APPLICATION);
   const service = new Service({ command, env: OPEN_ADMIN_PORT }, { test: t });
@@ -50,7 +53,7 @@ async function senderAt(instance, event) {
   return { name: `${event}-${instance.url}`, send: (room, args) => socket.emitWithAck(event, room, ...args) };
 }
 
-/** A client that records the ids of its events in a room of its own. */
+/** Connects a client to the room `table`, and records the ids of the events that it receives. */
 async function member(instance) {
   const [socket, ids] = [await instance.connect({ auth: { rooms: ["table"] } }), []];
   socket.on("event", (_kind, id) => ids.push(id));

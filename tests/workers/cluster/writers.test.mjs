@@ -49,7 +49,8 @@ for (const language of LANGUAGES) {
     const wrong = recovered.filter(({ numbers }) => numbers.some((number, at) => number !== at + 1));
     t.diagnostic(`${recovered.length} of ${WRITERS} have recovered, ${wrong.length} with a wrong sequence`);
     assert.deepEqual(wrong.map(({ numbers }) => numbers.join()), []);
-    // The kill may come after an event, but before the worker has reported it to the backup node.
+    // Require only a majority to recover. A session cannot recover if its worker is killed after sending it an event,
+    // but before copying that event to the backup node.
     assert.ok(recovered.length > WRITERS / 2, `${recovered.length} have recovered`);
     assert.equal(busy.client.recovered, false);
     const { output } = await others[0].command(["trace", "--socket", busy.firstId]);

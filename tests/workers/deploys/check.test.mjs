@@ -13,7 +13,7 @@ const chat = (extra = "") => server(`${extra}
   log("started");
   io.on("connection", (socket) => socket.on("join", (room, ack) => { socket.join(room); ack?.(); }));`);
 
-/** Starts a check of `source`, whose file is the last of `words`. */
+/** Runs `starling check` on the command `words`, after writing `source` to the file that its last word names. */
 async function check(t, source, words = ["node", "server.js"], variables = {}) {
   const app = await Application.create(t);
   app.write(words.at(-1), source);

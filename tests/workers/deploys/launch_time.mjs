@@ -1,4 +1,5 @@
-// Part of `cargo xtask trial reloads`: what `starling start` adds to the start of a chat. It needs an optimized build.
+// Measures how much longer a chat application takes to start under `starling start` than on its own. This is part of
+// `cargo xtask trial reloads`, and needs an optimized build.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

@@ -39,8 +39,9 @@ export class Comparison {
   }
 
   /**
-   * What has been compared so far. `events` counts those that users of the stock servers have received. `closed` counts
-   * users who were disconnected by an outage but not by their program. `delays` collects `Outage.delays`.
+   * Totals of the programs compared so far. `events` counts the events that clients of the stock servers have received.
+   * `closed` counts the clients that an injected outage, and not their program, has disconnected. `delays` lists the
+   * milliseconds that calls took to take effect while two instances were partitioned from each other.
    */
   get totals() {
     return { ...this.#totals };
@@ -102,7 +103,11 @@ export class Comparison {
     return (await Promise.all(this.#deployments.filter(({ mode }) => mode === "mesh").map(compareOn))).flat();
   }
 
-  /** Throws if a program has a wrong result during one of the faults, which share `count` programs. @param {{ seed: number, count: number, faults: import("./outage.mjs").Fault[] }} search */
+  /**
+   * Generates `count` programs, divides them among `faults`, and runs each during its fault. Throws if one has a wrong
+   * result.
+   * @param {{ seed: number, count: number, faults: import("./outage.mjs").Fault[] }} search
+   */
   async searchOutages({ seed, count, faults }) {
     const [all, reports] = [await fc.sample(fc.noBias(outagePrograms(this.#language)), { seed, numRuns: count }), []];
     if (count > faults.length * OUTAGE_LANES) throw new Error(`only ${OUTAGE_LANES} programs can share a fault`);
@@ -118,7 +123,10 @@ export class Comparison {
     return stock;
   }
 
-  /** Throws if one of the programs of a seed differs. @param {{ seed: number, count: number, special?: import("./generate.mjs").Special }} search */
+  /**
+   * Generates `count` programs from `seed`. Throws if one behaves differently under Starling than on stock servers.
+   * @param {{ seed: number, count: number, special?: import("./generate.mjs").Special }} search
+   */
   async search({ seed, count, special }) {
     const lanes = special ? 1 : Math.min(LANES, count);
     const arbitrary = programs(this.#language, special);

@@ -1,4 +1,4 @@
-"""Applications that call `use_starling` under `starling start`: their middleware, visitors and processes."""
+"""Applications that call `use_starling` under `starling start`: middleware, client addresses and child processes."""
 
 import asyncio
 import json
@@ -72,7 +72,8 @@ async def test_forked_job_and_child_with_a_private_server_get_no_clients(clients
         first = await visit(clients, site.url, ticket(site.folder))
         os.kill(pid := (await first.call("who", timeout=TIMEOUT))["pid"], signal.SIGUSR1)
         await site.prints("the job has linked")
-        # Wait for the workers' next periodic check of their servers, after which they could wrongly get clients.
+        # Wait until the child processes' workers have next checked for an HTTP server. A bug in that check would let
+        # them take clients.
         await asyncio.sleep(0.6)
         members = [await visit(clients, site.url, ticket(site.folder)) for _ in range(6)]
         assert {(await member.call("who", timeout=TIMEOUT))["pid"] for member in members} == {pid}

@@ -140,7 +140,8 @@ def fork(work):
         os._exit(0)
     os.waitpid(pid, 0)
 """
-# The child lives for longer than a node takes to send its next ping to the parent.
+# Emits from a forked child, and then from its parent. The child sleeps so that it is still alive when the node next
+# pings the parent's link.
 FORK = "fork(lambda: (send(sio, 0, 25), time.sleep(0.6))); send(sio, 25, 50)"
 SCRIPTS = {
     "emitter": PRELUDE + "sio = Emitter(**node); sio.emit('n', to='nobody');" + FORK + "; os._exit(0)",

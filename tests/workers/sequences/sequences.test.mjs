@@ -11,7 +11,10 @@ const SEQUENCES = 100;
 const [POLLING, WEBSOCKET, CONFIRM] = [["openWithPolling"], ["openWithWebSocket"], ["confirm"]];
 const NOTE = '42["note",1]';
 
-/** Packet sequences that both servers must accept. They are listed because the generator rarely produces them. */
+/**
+ * Packet sequences that both a stock server and a Starling node must accept. They are listed because the random
+ * generator rarely produces them.
+ */
 const ACCEPTED = {
   node: {
     "an upgrade without a probe": [POLLING, ["send", "40"], ["openCandidate"], ["upgrade"], ["send", NOTE]],

@@ -1,4 +1,5 @@
-// An ordinary application that records what its handlers receive in each session. `GET /RUN` returns that record.
+// An ordinary application that records what its handlers receive in each session. `GET /<run>` returns the record of
+// the session that connected with the query `run=<run>`.
 
 import { createServer } from "node:http";
 import { Server } from "socket.io";

@@ -18,7 +18,10 @@ class Generator {
   #random;
   #isPython;
   #joined = new Set();
-  /** Packets that have not been sent. An attachment can therefore leave by another transport than its event. */
+  /**
+   * Generated packets that are left for a later step. This lets a binary attachment travel in another request, or on
+   * another transport, than its event.
+   */
   #unsent = [];
   #events = 0;
   #hasWebSocket = false;
@@ -91,7 +94,8 @@ class Generator {
       this.#hasOpenPost = true;
       this.steps.push([action]);
     } else if (action === "other") {
-      // engine.io accepts a second poll only if the reply to the first wins a race.
+      // Overlap two polls only for Python. Whether Node.js's engine.io accepts the second depends on whether it has
+      // already replied to the first.
       this.steps.push([this.#random.pick(["put", this.#dares(this.#isPython) ? "send" : "put", this.#isPython ? "pollAgain" : "poll"])]);
     } else {
       this.steps.push(["poll"]);

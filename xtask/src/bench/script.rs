@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use std::path::Path;
 
-/// The scripts' word for each program.
+/// For each server under test, the command-line argument that makes a benchmark script start it.
 const SERVERS: [(Program, &str); 8] = [
     (Program::Service(Instances::Stock), "stock"),
     (Program::Service(Instances::Start), "start"),

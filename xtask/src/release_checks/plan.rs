@@ -2,12 +2,12 @@
 
 use crate::lanes::{Lane, Stage};
 
-/// The names of the groups. The workflows run them on separate machines.
+/// The names of the groups into which the release checks are divided. CI runs each group on its own machine.
 pub(crate) const GROUPS: [&str; 8] = ["compat", "long", "machines", "stock", "upgrade", "apps", "model", "plant"];
 
-/// The order of the groups of checks on one machine. `long` and `machines` mostly wait, so the release that `upgrade`
-/// needs is built meanwhile. `apps` runs after `upgrade`, because its load would make `upgrade` time out. `model`
-/// searches for a fixed time.
+/// The order in which the groups of checks run on a single machine. `long` and `machines` mostly wait, which leaves CPU
+/// time to build the previous release for `upgrade`. `apps` runs after `upgrade`, because its load would make `upgrade`
+/// time out. `model` runs last, because it searches for a fixed time and covers less under load.
 pub(super) const STAGES: [Stage; 3] = [
     &[Lane::Normal(&["long"]), Lane::Normal(&["machines"])],
     &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"])],
@@ -20,8 +20,8 @@ pub(super) const BACKGROUND: Stage = &[Lane::Background(&["compat", "plant"])];
 /// Whether the longest checks run in full.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
-    /// A shorter run: upgrade tests with less load, and fewer generated programs. Injected bugs and the model are
-    /// checked only if their files have changed.
+    /// A shorter run: upgrade tests with less load, and fewer generated programs. The checks with injected bugs and the
+    /// model checker of the replication protocol run only if their files have changed.
     Selection,
     All,
 }
@@ -48,7 +48,8 @@ impl Extent {
     }
 
     fn worker_upgrades(self) -> Vec<String> {
-        // The release is a development build, and other groups run beside this one.
+        // Lower the load in the shorter run, because the previous release is a debug build, and other checks share the
+        // machine.
         let load = if matches!(self, Extent::All) { "" } else { " --clients 150 --tick 250 --in-flight 3000" };
         ["js", "python"].map(|language| format!("chaos workers --upgrade --language {language}{load}")).into()
     }

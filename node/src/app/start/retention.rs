@@ -60,8 +60,8 @@ impl Retention for StoreRetention {
 }
 
 /// How long events must be kept in the store folder that `starling start` has chosen; zero without such a folder or
-/// without history. The folder may hold another service's events, so a shorter `ttl` than the previous start's applies
-/// only after the application's port has shown that it is the same service.
+/// without history. The folder may hold another service's events, so the previous start's `ttl` applies if it is
+/// longer. That ends once the application's ports have been compared with those that the folder records.
 pub(super) fn claimed_ttl(config: &NodeConfig) -> Duration {
     config.private_store().filter(|_| config.has_history()).map_or(Duration::ZERO, Claim::ttl)
 }

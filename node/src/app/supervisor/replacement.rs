@@ -1,4 +1,4 @@
-//! Replaces the process of one runner, in a restart or a reload.
+//! Replaces one of the application's processes with a new one, in a restart or a reload.
 //!
 //! Invariants:
 //! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or

@@ -1,5 +1,6 @@
-//! Copies bytes unchanged: a WebSocket's between a socket and a mesh pipe, on the edge and on the owner, and a polling
-//! request's between two pipes.
+//! Relays a client's bytes unchanged, through streams between nodes (pipes), when its session is on another node. A
+//! WebSocket is copied between a socket and a pipe, both on the node that accepted it and on the session's node. A
+//! polling request is copied between two pipes.
 //!
 //! Invariants:
 //! - At most one pipe window is buffered for a slow socket, because bytes are acknowledged only after they are written

@@ -1,9 +1,9 @@
-// Indexes the record of a trial for the checks. Times are milliseconds on one clock.
+// Indexes the record of a fault-injection run for the checks. Times are milliseconds on one clock. The record's fields:
 //
-// resume, recovery   the workers' level
+// resume, recovery   whether the workers run with `resume`, and with session recovery
 // routed     whether the nodes have `route_by`; a client's group is then its key
 // inFlight   how long an event may be on its way; a fault may destroy what was sent this long before it
-// steps      {name, from, double}; a step lasts until the next one starts
+// steps      {name, from, double}; a step lasts until the next one starts; `double` marks two faults at once
 // faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client; unlink or isolate of a
 //            worker, which loses one link or all
 // additions  {target, from}: a worker begins to link

@@ -36,7 +36,10 @@ export interface Guards {
   peerOf(handshake: Handshake): string;
   /** Whether the HTTP server has application code, such as middleware, through which `run` passes a handshake. */
   hasGuards(): boolean;
-  /** Undefined if only the engine has to decide. */
+  /**
+   * Decides a handshake as the application's HTTP server would. Returns undefined if that server adds no check, so that
+   * Engine.IO's own checks decide.
+   */
   run(connection: Connection, handshake: Handshake): Verdict | Promise<Verdict> | undefined;
   review(verdict: Verdict, handshake: Handshake): Verdict;
 }

@@ -1,4 +1,5 @@
-// Checks a second Socket.IO server in the application. It runs without Starling, beside the server that is a worker.
+// Starling serves only one of an application's Socket.IO servers, and a second one stays a stock server. This module
+// checks that the second server misses no broadcasts, and that its rooms are not split between processes.
 
 import type { Server } from "socket.io";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
@@ -14,8 +15,8 @@ const CUT_OFF =
   `${STOCK}, whose adapter would miss the broadcasts of the first. Use --adapter keep, or give each process a ` +
   "starling command of its own";
 /**
- * How long to wait for the application to give its second Socket.IO server an adapter. The longer time applies if the
- * application has loaded an adapter's package.
+ * How long to wait for the application to give its second Socket.IO server an adapter. If it has loaded an adapter's
+ * package, up to `LONG_WAIT_MS` are first spent waiting for either server to get one.
  */
 const WAIT_MS = 3000;
 const LONG_WAIT_MS = 30_000;

@@ -293,9 +293,10 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
 
 
 async def _renew_reports(worker: Worker) -> bool:
-    """Renews the backups of the sessions that have had an emit, so that they share a write with those events.
+    """Queues a new backup of each session that has been sent an event since its last backup.
 
-    Returns whether later emits need another renewal.
+    It runs just before the link's output is written, so that the events and the backups leave in one socket write.
+    Returns whether further emits have meanwhile made another call necessary.
     """
     with worker.lock:
         renewals = worker.sockets.reports.renewals()

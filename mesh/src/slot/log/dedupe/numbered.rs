@@ -10,7 +10,8 @@ use std::{borrow::Borrow, time::Instant};
 use super::rows::Rows;
 use crate::slot::log::Position;
 
-/// How many of a slot's newest publishes are always remembered until they expire. Older ones may be evicted early.
+/// How many of the newest publishes the deduplication table always keeps until they expire. Older ones may be evicted
+/// early.
 pub(super) const MAX: usize = 16_384;
 /// How far the number of remembered publishes may exceed `MAX`. An eviction visits every row, so it removes the excess
 /// in one batch.

@@ -76,7 +76,10 @@ class Adapter:
 
     @property
     def objection(self) -> str | None:
-        """The error text if `--adapter auto` would split rooms between processes, as with a manager without a queue."""
+        """An error message if `--adapter auto` would split rooms between processes, or None.
+
+        That happens if the application runs in several processes, and its custom client manager has no message queue.
+        """
         has_queue = issubclass(self._class, (socketio.PubSubManager, AsyncPubSubManager))
         if self._requested != "auto" or not self._name or has_queue or not control.shares_with_peers():
             return None

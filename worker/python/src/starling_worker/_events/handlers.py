@@ -14,8 +14,9 @@ from .._session.sockets import Sockets
 # times for `_TURN_SECONDS`. Unlike one long wait, several short ones cannot all expire while the process is paused.
 _TURNS = 5
 _TURN_SECONDS = 0.001
-# For a connection that has moved here from another worker, a handler's thread waits for the previous handler up to
-# `_RESUMED_TURNS` times, because a busy machine delays threads. `_EXTRA_TURNS` caps these extra waits per connection.
+# Replaces `_TURNS` for a connection that has moved here from another worker: the number of waits of `_TURN_SECONDS` for
+# its previous handler to end, before the next handler's thread starts anyway. It is higher because a busy machine
+# delays threads. A connection returns to `_TURNS` once it has used `_EXTRA_TURNS` additional waits in total.
 _RESUMED_TURNS = 100
 _EXTRA_TURNS = 2000
 

@@ -1,9 +1,10 @@
 """The routing keys (`workers.route_by`) that this worker holds. All clients with the same key go to its holder.
 
-Invariant: a key is held from its first claim until every connection that has claimed it has been released here. A node
-grants a key to one worker only after all others have reported that they do not hold it. A worker that is finishing its
-clients after a deploy holds the key a little longer, unless a node requests it, so that the key's only client can
-reconnect to the same worker.
+Invariants:
+- The worker holds a key from the first `CLAIM` frame for it, until it has finished with every connection that has it.
+- A node grants a key to one worker only after all others have reported that they do not hold it.
+- An old worker that still serves its clients after a deploy holds an unused key for `_KEEP_SECONDS` more, unless a node
+  requests it. The key's only client can then reconnect to the same worker.
 """
 
 import math

@@ -17,8 +17,9 @@ OnAck = Callable[[Packet], object]
 
 # How long a broadcast's acks are awaited. python-socketio would wait for ever, but a node needs a limit.
 ACK_SECONDS = 600
-# For how long after an event with an ack no TCP link is replaced with a tunnel, which could lose the ack. It is the
-# default timeout of python-socketio's `call`, so later acks are rare.
+# For how long after an emit that expects an ack the worker keeps its TCP links, instead of replacing them with links
+# tunnelled through its own node. A replacement could lose the ack. The value is the default timeout of
+# python-socketio's `call`, so later acks are rare.
 _PROMPT_ACK_SECONDS = 60
 
 LINK_LOST = "link_lost"
@@ -78,7 +79,7 @@ class Requests:
             waiting[0](outcome)
 
     def abandon(self, link: Link, reached: Until) -> None:
-        """Fails the link's pending requests that give up at the stage `reached` or earlier, in the order of issue."""
+        """Fails the link's pending requests, oldest first, unless their `Until` limit is later than `reached`."""
         for key in [key for key, (_, until) in self._replies.items() if key[0] is link and until <= reached]:
             on_reply, _ = self._replies.pop(key)
             on_reply(StarlingError(LINK_LOST, f"the node at {link.address} did not reply"))

@@ -9,7 +9,8 @@ from .._link.keys import Keys
 from .._link.link import Link
 from .connection import Connection
 
-# The longest wait for a handler of an ended connection, counted from the handler's start, since it can run for ever.
+# The longest wait for the handlers of an ended connection, since one can run for ever. It counts from the start of the
+# last handler that got its own task or thread, and from the connection's end for other handlers.
 _HANDLER_SECONDS = 10
 
 
