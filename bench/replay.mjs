@@ -21,7 +21,7 @@ const { values } = parseArgs({ options });
 const { instances, rounds, slices, joins, rooms } = Object.fromEntries(Object.entries(values).map(([name, value]) => [name, Number(value)]));
 const [CLIENTS, ROOM_SIZE, REPLAYED, PAYLOAD, RATIO_MAX] = [100, 10, 100, "x".repeat(128), 1.05];
 const [REPLAY, FLAG] = ["replay", values.flag].map((flag) => [`--${flag}`, "named"]);
-/** How often all clients rejoin, and how long each rejoin has for the replayed events to arrive. */
+/** How many times all clients rejoin their rooms, and how long to wait after each time for the replayed events. */
 const [REJOINS, REJOIN_MS] = [20, 500];
 
 /** @typedef {{ service: Service, clients: WebSocket[] }} Side */
@@ -72,7 +72,7 @@ const cpuOf = ({ service }) => sum(service.instances.flatMap(({ program: { child
 async function measure(sides, event) {
   const before = sides.map(cpuOf);
   for (let slice = 0; slice < slices; slice++) {
-    // The side that is served first has a disadvantage of some percent.
+    // Alternate the order of the two services, because the one that goes first measures a few percent worse.
     for (const { clients } of slice % 2 ? sides.toReversed() : sides) {
       for (let first = 0; first < CLIENTS; first += ROOM_SIZE) send(clients[first], `r${first / ROOM_SIZE}`, event, slice);
       await Promise.all(clients.map((client) => once(client, "42")));
@@ -81,7 +81,7 @@ async function measure(sides, event) {
   return sides.map((side, index) => (1000 * (cpuOf(side) - before[index]) * ROOM_SIZE) / (slices * CLIENTS));
 }
 
-/** Each side's CPU time for one join of a room that has stored events, in microseconds. @param {Side[]} sides */
+/** Each service's CPU time for one join of a room that has stored events, in microseconds. @param {Side[]} sides */
 async function measureJoins(sides) {
   const before = sides.map(cpuOf);
   for (let round = 0; round < REJOINS; round++) {
@@ -91,12 +91,15 @@ async function measureJoins(sides) {
   return sides.map((side, index) => (1000 * (cpuOf(side) - before[index])) / (REJOINS * CLIENTS));
 }
 
-/** @param {string[]} baseline the flags of the other side */
+/**
+ * Compares the CPU cost of a service that has `FLAG` with that of a service that has the `baseline` flags.
+ * @param {string[]} baseline
+ */
 async function compareCosts(baseline) {
   /** @type {Record<string, number[][]>} */
   const costs = { other: [], named: [], join: [] };
   for (let round = 0; round < rounds; round++) {
-    // The sides also take turns at starting first.
+    // Alternate which of the two compared services starts first.
     const inTurn = (pair) => (round % 2 ? pair.toReversed() : pair);
     const sides = await Promise.all(inTurn([FLAG, baseline]).map(startSide));
     for (const event of ["other", "named"]) {

@@ -46,7 +46,10 @@ async function measure(side, load) {
   return { percent: (total - nginx) / seconds / 10, nodes: node / seconds / 10, woken: (count() - before) / seconds };
 }
 
-/** Returns a row of the table for each side. @param {Side[]} sides @param {Load} load @param {number} rounds */
+/**
+ * Measures each deployment under `load`, and returns one row of results for each.
+ * @param {Side[]} sides @param {Load} load @param {number} rounds
+ */
 async function compare(sides, load, rounds) {
   const results = await alternate(sides, rounds, (side) => measure(side, load));
   const reference = results[0].map((result) => result.percent);

@@ -89,7 +89,10 @@ function overtakes(release) {
   });
 }
 
-/** @param {{ rounds: number, other?: string }} options `other` is another build, as a result of `installed` */
+/**
+ * Prints how each fault of one instance delays the other two, and how often a stalled instance reorders events.
+ * @param {{ rounds: number, other?: string }} options `other` is the path of a second installed build to measure.
+ */
 export async function measureFaults({ rounds, other }) {
   const sides = { QUIC: SYSTEMS.QUIC, ...(other && { "QUIC, other build": { ...SYSTEMS.QUIC, starling: other } }) };
   const [names, releases] = [Object.keys(sides), Object.values(sides)];

@@ -125,7 +125,7 @@ pub struct Server {
     pub(crate) admin_url: Option<Url>,
     /// The application that receives the requests which the client port does not serve itself.
     pub(crate) upstream: Option<Url>,
-    /// How long a request waits for the application.
+    /// How long an HTTP request waits while `upstream` is unreachable, or while no worker serves HTTP.
     pub(crate) upstream_wait: Duration,
     /// Whether the requests of different clients may share a connection to `upstream`.
     pub(crate) upstream_pool: bool,
@@ -234,7 +234,7 @@ pub struct History {
 pub struct Drain {
     /// Time between failing the readiness probe and refusing or closing the first connection.
     pub delay: Duration,
-    /// The longest time over which open connections are closed, evenly.
+    /// The longest period over which a shutdown spreads the closing of its open connections.
     pub window: Duration,
     /// How long the handover of slots may make no progress before the node stops waiting for it.
     pub handover: Duration,

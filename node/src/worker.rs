@@ -7,13 +7,13 @@
 //! |---|---|
 //! | `command`, `verdict`, `decode` | The frames that a worker sends, and their decoder |
 //! | `event` | Encodes the frames that a node sends |
-//! | `envelope` | The frames of carried links |
+//! | `envelope` | The frames that tunnel a worker's links to other nodes through its own node |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's credit, load and lifetime |
 //! | `choice` | The worker for a new connection |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
 //! | `causes` | Causal order: delays a worker's operation until those that may have caused it have reached this node |
-//! | `losses`, `notices` | The rooms of operations that cannot be sent again |
+//! | `losses`, `notices` | The rooms that lost operations addressed, so that only their members are disconnected |
 //! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
 //! | `clocks` | How far the peers' clocks are from this node's |
 //! | `output` | The frames that wait to be sent on a link |
@@ -23,7 +23,7 @@
 //! | `placement` | The shard whose thread reads and writes each link |
 //! | `reconnects` | Orders a polling client's new connection behind its old one |
 //! | `journal` | The workers' recent operations, for connection state recovery |
-//! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
+//! | `reports` | Snapshots of connected sessions, for recovery if a worker and its node are lost together |
 //! | `replay` | The names of the events that are stored for a replay |
 //! | `retained`, `values` | Which event names `replay.retain` covers, and how a room's latest event of each is stored |
 //! | `rooms` | The names under which the node knows the workers' rooms |
@@ -35,7 +35,7 @@
 //! | `external` | Where the HTTP API and the Redis bridge have sent events |
 //! | `batch` | What a link passes to a shard |
 //! | `room_index` | Which shards may have members of a room |
-//! | `progress` | How far each shard is in a link's operations |
+//! | `progress` | How many of a link's operations each shard has processed |
 //! | `emitted` | The batches of emitters |
 
 pub(crate) mod admissions;

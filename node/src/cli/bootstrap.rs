@@ -1,5 +1,5 @@
-//! `starling bootstrap`: makes a node that waits for its peers serve without them. The node also stops hiding the old
-//! events that those peers might have erased.
+//! `starling bootstrap`: makes a node that waits for its peers serve without them. A restarted node hides its stored
+//! events until it knows whether a peer erased them while it was down; the command ends that too.
 
 use super::{
     Exit,

@@ -35,8 +35,8 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// name in its `except` list.
 const WHOLE_CLIENT: &[u8] = b"\x01client";
 
-/// Marks a flush command in the mesh protocol. A flush is encoded as a leave of this invalid room name and of each
-/// flushed room prefixed with it.
+/// Encodes `CommandAction::Flush`, which waits for earlier messages to be delivered, in the mesh protocol. It is sent
+/// as a leave of this invalid room name, and of each of its rooms prefixed with this name.
 const FLUSH: &str = "\0";
 
 /// The action that a command applies to each selected socket.

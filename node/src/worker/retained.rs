@@ -21,8 +21,9 @@ use crate::{config::Replay, files::durable, formats::head::Head};
 const FILE: &str = "retained.json";
 /// The cutoff time for an event name that some node does not retain. No stored event of such a name is sent.
 const INACTIVE: u64 = u64::MAX;
-/// The minimum interval between two invalidations of all stored events of one name. An invalidation follows a failure
-/// to delete an outdated event, and one within this interval has already covered that event.
+/// The minimum interval between two invalidations of all retained events of one name. An invalidation happens when an
+/// outdated event could not be deleted. Deletions are retried for longer than this interval, so that event is older
+/// than any invalidation within the interval, and is already invalid.
 const RAISE_MS: u64 = 10_000;
 
 /// The cutoff time (*floor*) of each retained event name, in Unix milliseconds. Events stored before it are not sent.
@@ -32,8 +33,8 @@ pub(crate) type Floors = BTreeMap<String, u64>;
 /// valid.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedNames {
-    /// The cutoff time of each event name. It includes names that only a peer or an earlier run has retained, because
-    /// their events may still be stored.
+    /// For each event name, the time before which its stored events are invalid. The map includes names that only a
+    /// peer or an earlier run has retained, because their events may still be stored.
     floors: ArcSwap<Floors>,
     /// The file in which `floors` is saved, if the store is on disk. The lock also serializes changes to `floors`.
     file: Mutex<Option<PathBuf>>,
@@ -52,8 +53,8 @@ impl RetainedNames {
         self.replace(floors, file.as_deref());
     }
 
-    /// Updates the cutoff times of the retained event names from each peer's [`RetainedNames::advertised`]. A name that
-    /// any peer lacks becomes inactive.
+    /// Updates the cutoff times, before which stored events are invalid, from each peer's
+    /// [`RetainedNames::advertised`]. If any peer does not retain an event name, no stored event of that name is valid.
     pub(crate) fn note_peers<'a>(
         &self,
         config: &Replay,

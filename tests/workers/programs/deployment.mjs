@@ -46,7 +46,10 @@ export class Deployment {
   #slots = [];
   #departures = new EventEmitter();
   #barriers = 0;
-  /** @type {string[]} in the mode `routed`, a key for the process of each instance */
+  /**
+   * In the mode `routed`, for each instance, a `workers.route_by` key that routes a client to its process.
+   * @type {string[]}
+   */
   #keys = [];
 
   /** @param {string} language @param {Release} release Its mode can be one of `VARIANTS`. */
@@ -165,7 +168,7 @@ export class Deployment {
     await Promise.all([controls[slot].emitWithAck(name, { ...request, number }), ...arrivals]);
   }
 
-  /** Returns the function that ends the fault. @param {import("./pasts.mjs").Fault} fault */
+  /** Injects a fault, and returns the function that ends it. @param {import("./pasts.mjs").Fault} fault */
   async disturb({ kind, instance, cutAfterMs }) {
     const [machine, next] = [instance, (instance + 1) % INSTANCES].map((slot) => this.#slots[slot].instance.machine);
     if (kind === "kill") return this.#kill(instance);
@@ -180,13 +183,16 @@ export class Deployment {
     return this.#service.healthy();
   }
 
-  /** Returns the function that starts a successor. @param {number} slot */
+  /** Kills the instance of `slot`, and returns the function that starts its replacement. @param {number} slot */
   async #kill(slot) {
     await this.#service.kill(this.#slots[slot].instance);
     return async () => void (this.#slots[slot] = await this.#admit(await this.#spawn(slot, {})));
   }
 
-  /** Returns the function that ends the fault. @param {import("../../support/machines.mjs").Machine} machine @param {"pause" | "loss"} fault */
+  /**
+   * Pauses a machine or drops its packets for `STALL_MS`. Returns the function that ends the fault earlier.
+   * @param {import("../../support/machines.mjs").Machine} machine @param {"pause" | "loss"} fault
+   */
   async #stall(machine, fault) {
     await (fault === "pause" ? machine.signal("STOP") : machine.block(this.mode === "mesh" ? "udp" : "tcp"));
     let ended;
@@ -213,7 +219,7 @@ export class Deployment {
   /** @param {number} slot @param {object} startup @param {Release} [changes] */
   #spawn(slot, startup, changes) {
     const EMITTER = join(programOf({ ...this.#service.release, ...changes }), "../../lib/starling/node_modules/starling-worker/dist/emitter.js");
-    // The other instances spread their few users over all shards, as they would thousands.
+    // Only instance 1 fills one shard first. The others spread their few users over all shards, as under a high load.
     const STARLING_SERVER__PACK_SHARDS = String(slot === 1);
     return this.#service.spawn({ ...changes, env: { SLOT: String(slot), STARTUP: JSON.stringify(startup), EMITTER, STARLING_SERVER__PACK_SHARDS } });
   }

@@ -120,7 +120,11 @@ class Run {
     [this.#deployment, this.#language, this.#namespace, this.#prefix] = [deployment, language, namespaceIn(lane, "/other"), `${round} `];
   }
 
-  /** Returns what is wrong. @param {Program} program @param {Outage | undefined} outage @param {Promise<unknown>} recovered */
+  /**
+   * Runs the program. Returns a description of each wrong history that a late client has received, the number of late
+   * clients (`pages`), and the number of those that lack no event (`whole`).
+   * @param {Program} program @param {Outage | undefined} outage @param {Promise<unknown>} recovered
+   */
   async run({ before, during, after }, outage, recovered) {
     const all = Array.from({ length: INSTANCES }, (_, slot) => slot);
     const running = all.filter((slot) => slot !== outage?.fault.instance);
@@ -159,7 +163,11 @@ class Run {
     return { rooms, joinedAfter: this.#turns.length, turns, socket };
   }
 
-  /** Python has no volatile events, and a fault can lose those of a job. @param {Emit} step @param {number[]} slots @param {Page} bystander @param {Outage} [outage] */
+  /**
+   * Emits one event, and waits until the permanent members have it. A plain emit replaces a volatile one in Python,
+   * which has none, and a job's emit during an outage, which could lose it.
+   * @param {Emit} step @param {number[]} slots @param {Page} bystander @param {Outage} [outage]
+   */
   async #emit(step, slots, bystander, outage) {
     const isPossible = { plain: true, except: true, job: !outage, volatile: this.#language === "node" }[step.how];
     const [how, slot] = [isPossible ? step.how : "plain", slots[step.shift % slots.length]];

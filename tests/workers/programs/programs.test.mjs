@@ -169,12 +169,13 @@ for (const language of LANGUAGES) {
     test("while a stored event waits for a paused instance, a leave that changes nothing disconnects no user, and a join precedes the bulk leave that follows it", async () => {
       const needless = { users: [at(0, "a", STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "leave", "b"), turn(2, 2, emit("a"))] };
       const joining = { users: [at(0, STORED)], steps: [turn(0, 1, emit(STORED)), own(0, "join", "a"), turn(2, 2, closeRoom("a")), turn(3, 2, emit("a"))] };
-      // Each program has its own namespace, so for some of them the paused instance owns the stored room.
+      // Run several copies. Each has its own namespace, so for some the paused instance stores the history of the room
+      // `STORED`.
       assert.deepEqual(await comparison.compareDuring(Array(5).fill([needless, joining]).flat(), { kind: "pause", instance: 2, ms: 4000 }), []);
     });
 
     test("a bulk leave takes effect after a join that the user's process has sent during a partition", async () => {
-      // With `route_by`, user 1 connects to instance 1.
+      // With `route_by`, the process of user 1 is on instance 0, but its connection is on instance 1, which is cut off.
       const program = { users: [at(2), at(0)], steps: [own(1, "join", "a"), turn(1, 1, closeRoom("a")), turn(2, 1, emit("a"))] };
       assert.deepEqual(await comparison.compareDuring([program], { kind: "cut", instance: 1, ms: 1200 }), []);
     });

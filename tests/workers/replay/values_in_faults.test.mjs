@@ -45,8 +45,8 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await valuesIn(first, rooms), rooms.map(() => "raised"));
     });
 
-    // The `text` event arrives only when the peers resume or their pause is detected. No retained event is stored
-    // before that, so an ack without it shows that the handler did not wait for them.
+    // While the peers are paused, nothing can be stored, and the member does not receive the `text` event. So if the
+    // writer's ack arrives before that event, the handler has not waited for the retained events to be stored.
     await t.test("more retained events than a link may have in flight do not block their process while the peers are paused", async () => {
       const [rooms, writer, member] = [roomsOf("game", 600), await Page.open(first), await Page.open(first, [["join", "chat"]])];
       await member.shown("chat");
@@ -68,7 +68,7 @@ for (const language of LANGUAGES) {
       await member.until(() => member.events.filter(([, value]) => value === "new").length === rooms.length);
       await service.kill(first);
       await third.machine.unblock();
-      // This instance has seen neither event.
+      // Read from a new instance, which has received neither the "old" nor the "new" events.
       const successor = await service.add();
       await service.healthy();
       await member.until(async () => !(await valuesIn(successor, rooms, 1)).includes("old"));

@@ -24,7 +24,8 @@ import { inPackage } from "../start/harness.mjs";
  * @property {boolean} [redis] Whether it needs a Redis server at `REDIS_URL`.
  * @property {boolean} [pagesOnly] Whether it cannot be a worker, so that its own engine serves its clients.
  * @property {string[]} [job] A command that sends to the room in its last argument.
- * @property {boolean} [always] Whether every commit compares it. All guards have this mark.
+ * @property {boolean} [always] Whether every test run includes this scenario. All scenarios of the application's own
+ * access checks have this mark.
  */
 
 /** @typedef {{command(words: string[]): string[], listens(port: number): Promise<boolean>, port(): number | Promise<number>}} Host Where a site runs. */
@@ -103,7 +104,10 @@ export class Site {
     return this.#host.listens(this.port);
   }
 
-  /** Waits until the supervisor would count an exit of the application as a crash, and no longer as a failed start. */
+  /**
+   * Waits until an exit of the application would count as a crash, and no longer as a failed start. It does nothing
+   * here; the subclass for `starling start` waits for the supervisor.
+   */
   established() {}
 
   replaced() {

@@ -390,8 +390,8 @@ export class Worker implements Starling {
       case "closed":
         return this.#endings.closed(connection, frame.reason);
     }
-    // Acknowledge (SEEN) the join or leave that the node has reported before applying it. The node then orders the
-    // socket's later joins and leaves after it, including those that the adapter's listeners make.
+    // If the node reports a join or a leave, send SEEN first, and only then update the adapter. The adapter's listeners
+    // may make further joins and leaves, and the node orders only those that follow SEEN after the reported one.
     if ("rooms" in frame && connection.link.takesSeen) connection.link.send(frames.seen(connection.conn));
     const socket = connection.entry(frame.namespace)?.socket;
     if (!socket?.connected) return;

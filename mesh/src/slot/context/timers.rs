@@ -1,7 +1,8 @@
 //! The clock and the deadlines of one shard: the tick, the heartbeat, the sweep, and the slots that wait for a retry.
 //!
-//! Ticks and heartbeats move towards multiples of their intervals in wall time. The heartbeats of nodes whose clocks agree
-//! then share a wake-up, and carry each other's ACKs. A wrong clock delays neither.
+//! Ticks and heartbeats are gradually aligned to multiples of their intervals on the wall clock. Nodes whose clocks
+//! agree then send and receive heartbeats in one wake-up, and those packets carry the ACKs for each other. The
+//! alignment only makes a tick or a heartbeat earlier, so a wrong clock cannot delay one.
 //!
 //! Invariant: ticks begin with the first membership view, so a node outside a cluster never ticks.
 
@@ -138,7 +139,8 @@ impl Timers {
         self.ticked.map(|at| at + TICK.saturating_sub(self.shift))
     }
 
-    /// If this idle shard is skipping its periodic ticks, when the first skipped tick is due. Otherwise `None`.
+    /// When the first skipped tick is due, if this shard skips all periodic ticks (`IdlePace::Asleep`). Otherwise
+    /// `None`.
     pub(crate) fn skipped_tick(&self) -> Option<Instant> {
         self.next_tick().filter(|_| self.idle_pace == IdlePace::Asleep)
     }

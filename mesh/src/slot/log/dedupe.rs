@@ -1,12 +1,12 @@
-//! Exactly-once publishing: the owner records recent publishes, so that a resend or a repeated `id` gets the original
-//! reply and is not delivered again. This resembles Kafka's idempotent producer.
+//! Exactly-once publishing: a slot's owner records recent publishes, so that a resend or a repeated idempotency key
+//! (`id`) gets the original reply and is not delivered again. This resembles Kafka's idempotent producer.
 //!
 //! Invariants:
-//! - Per origin (node and shard), only rising sequence numbers (`oseq`) of the newest generation are accepted, each
-//!   only after the publish that the origin sent before it.
+//! - Each *origin* (the node and shard that sends a publish) numbers its publishes (`oseq`). They are accepted only in
+//!   that order, and only from the newest run of the origin's process.
 //! - An `id` is remembered in its room for `ID_WINDOW`. A slot with too many evicts the oldest first.
-//! - A publish that another epoch may also hold is remembered for as long as a merge may resend it, whatever its origin
-//!   publishes meanwhile.
+//! - After a partition, the logs of two epochs are merged, and both may hold the same publish. Such a publish is
+//!   remembered for as long as the merge may resend it, whatever its origin publishes meanwhile.
 
 mod ids;
 mod numbered;

@@ -186,8 +186,8 @@ fn has_ready_peer(node: &Context) -> bool {
     node.workers.links().iter().any(|link| link.is_foreign() && is_ready(link) && serves(link))
 }
 
-/// Waits until `period` ends, or until `load` reports no client for `EMPTY_TIME` and no open `workers.route_by` key.
-/// Returns the reason.
+/// Waits until a lingering process or instance should stop, and returns the reason. That is when `period` ends, or when
+/// `load` has reported no client for `EMPTY_TIME` and the workers hold no routing key (`workers.route_by`).
 async fn until_over(period: &Period, mut load: impl FnMut() -> Load) -> &'static str {
     let mut used_at = Instant::now();
     while !period.left().is_zero() {

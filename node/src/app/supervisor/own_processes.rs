@@ -26,8 +26,8 @@ const SIBLING_TIME: Duration = Duration::from_secs(2);
 /// How long several processes without an adapter may serve before the supervisor treats that as a misconfiguration. In
 /// this time an old process can exit, or the application can set its adapter.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Replaces `TIMEOUT` if the application has loaded an adapter's package, because it may be waiting for the adapter's
-/// database.
+/// How long several processes may serve without an adapter if the application has loaded an adapter's package. It is
+/// longer than `TIMEOUT`, because the application may connect to a database before it sets the adapter.
 const ADAPTER_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -11,8 +11,8 @@ use super::{
 };
 use crate::{config::Balancing, state::motive::Motive};
 
-/// How long automatic rebalances pause after one has given up. The pause doubles each time, until the membership
-/// changes.
+/// How long automatic rebalances pause after one has given up. The pause doubles each time, at most `DOUBLINGS_MAX`
+/// times. A change of the cluster's membership resets it.
 const FIRST_PAUSE_S: u64 = 120;
 const DOUBLINGS_MAX: u32 = 5;
 /// Rebalancing gives up once this many clients have been disconnected without effect. Fewer could all reconnect to

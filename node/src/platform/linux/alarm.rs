@@ -12,14 +12,14 @@ use tokio::io::{Interest, unix::AsyncFd};
 pub(crate) struct Alarm(AsyncFd<OwnedFd>);
 
 impl Alarm {
-    /// An alarm for the current runtime, which is not set.
+    /// Creates an alarm for the current runtime. It does not expire until `set` is called.
     pub(crate) fn new() -> io::Result<Alarm> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
         #[expect(deprecated, reason = "sound for an owned descriptor; the replacement is an unsafe function")]
         AsyncFd::with_interest(timer, Interest::READABLE).map(Alarm)
     }
 
-    /// Makes the alarm expire after `delay`, instead of at any earlier setting.
+    /// Makes the alarm expire after `delay`. This replaces its previous deadline.
     pub(crate) fn set(&self, delay: Duration) {
         // A delay of zero would turn the timer off.
         let Ok(it_value) = Timespec::try_from(delay.max(Duration::from_nanos(1))) else { return };

@@ -2,8 +2,10 @@
 //!
 //! Invariants:
 //! - The slots' outputs are performed in order.
-//! - A request for a slot of this shard is a plain call, and one for another shard is sent at the end of the turn.
-//! - On a cluster node the slots have a view before any other input. Without one they would serve as a standalone node.
+//! - A request for a slot of this shard is a plain call. One for another shard is sent at the end of the current
+//!   event-loop iteration.
+//! - On a cluster node, `Slots` gets the cluster's membership before any other input. Without it, `Slots` would act as
+//!   on a standalone node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 

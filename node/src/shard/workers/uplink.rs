@@ -151,8 +151,8 @@ impl<'a, G: Host> Uplink<'a, G> {
         let route = peers.routes_by_namespace().then(|| RouteKey::of(namespace.as_bytes()));
         let is_elsewhere = route.is_some_and(|route| peers.is_elsewhere(route, &owned.link));
         // Refuse a namespace that `workers.route_by` assigns to another worker. There are two exceptions: the
-        // connection already uses that routing key, and will move with it; or its worker is an old one that keeps
-        // serving its existing clients.
+        // connection already uses the namespace as a routing key, so it follows that key to the other worker; or the
+        // connection's worker is being replaced, and keeps serving its existing clients.
         if is_elsewhere
             && !owned.link.lingers()
             && owned.route.is_some()

@@ -1,13 +1,16 @@
-//! Limits how long the late operations of one instance delay those of the others. It reads no clock.
+//! Limits how long one slow instance can delay the operations of the others. It reads no clock.
 //!
-//! An instance that uses up its time budget is *exempt*: no link waits for its operations for `EXEMPT_FOR`.
+//! To keep causal order, a worker's link to this node pauses until the operations that precede its next one have
+//! arrived. That wait is charged to the time budget of the instance whose operations are missing. An instance that uses
+//! up its budget is *exempt*: no link waits for its operations for `EXEMPT_FOR`.
 //!
 //! Invariant: a period is charged once, however many links wait during it.
 
 use std::time::{Duration, Instant};
 
 const BUDGET: Duration = Duration::from_millis(250);
-/// While no link waits for the instance's operations, its time budget refills by the elapsed time divided by this.
+/// Each instance has a time budget for how long this node waits for its missing operations. Between such waits, the
+/// budget refills by the elapsed time divided by this.
 const REFILL_DIVISOR: u32 = 10;
 const EXEMPT_FOR: Duration = Duration::from_secs(10);
 
@@ -19,7 +22,8 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    /// Charges the instance for delaying a link from `since` until `now`. Returns whether its time budget is used up.
+    /// Records that this node has waited from `since` until `now` for a missing operation of one instance. Returns
+    /// whether that instance has used up its time budget for such waits.
     pub(super) fn charge(&mut self, since: Instant, now: Instant) -> bool {
         let charged_at = self.charged_at.replace(now).unwrap_or(since);
         let refill = since.saturating_duration_since(charged_at) / REFILL_DIVISOR;
@@ -28,8 +32,8 @@ impl Allowance {
         self.spent >= BUDGET
     }
 
-    /// Stops all links from waiting for this instance's operations for `EXEMPT_FOR`. Returns false, and changes
-    /// nothing, if such a period is already running.
+    /// Makes this node stop waiting for one instance's missing operations for `EXEMPT_FOR`, at the cost of causal
+    /// order. Returns false, and changes nothing, if such a period is already running.
     pub(super) fn exempt(&mut self, now: Instant) -> bool {
         let is_new = !self.is_exempt(now);
         if is_new {

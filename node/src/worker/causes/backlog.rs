@@ -1,10 +1,12 @@
-//! Decides when this node's own workers yield to the links of other instances. It reads no clock.
+//! Decides when the operations of this node's own workers must wait for those that are arriving from other instances.
+//! It reads no clock.
 //!
-//! After this node has stalled, those links have a backlog, and wait for each other while they process it. A new
-//! operation of this instance would overtake it. An idle node's timers fire too rarely to detect a short stall, so
-//! every period without input counts as one.
+//! After this node has stalled, the links from other instances have a backlog of operations. They process it slowly,
+//! because they wait for each other to keep causal order. A new operation of this instance would overtake that backlog.
+//! An idle node's timers fire too rarely to detect a short stall, so any `STALL_MIN` without input is treated as a
+//! stall.
 //!
-//! Invariant: a worker yields for at most [`PRECEDENCE`] at a time, and not at all while operations arrive steadily.
+//! Invariant: a worker waits for at most [`PRECEDENCE`] at a time, and not at all while operations arrive steadily.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +36,8 @@ impl Backlog {
         self.busy_links = if is_busy { self.busy_links + 1 } else { self.busy_links.saturating_sub(1) };
     }
 
-    /// Makes this node's own workers yield to the links of other instances, for at most `PRECEDENCE`.
+    /// Starts a period of `PRECEDENCE` in which the operations of this node's own workers wait while operations from
+    /// other instances are being processed.
     pub(super) fn begin(&mut self, now: Instant) {
         self.precedes_until = Some(now + PRECEDENCE);
     }
@@ -46,8 +49,8 @@ impl Backlog {
         self.unread_until = Some(now + RECEIVE_TIME);
     }
 
-    /// Until when this node's own workers must yield to the links of other instances. `None` unless those links are
-    /// processing a backlog.
+    /// The latest time until which the operations of this node's own workers wait, so that they do not overtake a
+    /// backlog from other instances. `None` if they need not wait.
     pub(super) fn precedes_until(&self, now: Instant) -> Option<Instant> {
         let is_active = self.busy_links > 0 || self.active_at.is_some_and(|at| now < at + QUIET);
         let may_be_unread = self.unread_until.is_some_and(|until| now < until);

@@ -325,8 +325,10 @@ export class StarlingAdapter extends Adapter {
    */
   #share(link: Link, socket: Socket, change: "join" | "leave", rooms: Room[]): void {
     const has = (room: Room): boolean => unwatched(() => this.sids.get(socket.id)?.has(room) ?? false);
-    // A join needs this ordering only on other nodes, because the node that started this process detects a delayed join
-    // itself. A leave always needs it on other nodes: they may have applied joins that the adapter's tables still lack.
+    // Decide whether later operations must be made to wait for this change. For a join, that is needed only if the
+    // socket is on another instance's node: this process's own node detects a delayed join itself. On another
+    // instance's node even a leave that changes nothing here needs it, because that node may have applied a join that
+    // the adapter's tables still lack.
     const isNeeded =
       change === "join"
         ? !link.isToOwnNode && !rooms.every(has)
@@ -361,8 +363,8 @@ export class StarlingAdapter extends Adapter {
 }
 
 /**
- * The entries of the adapter's tables that a socket leaves when it leaves `room`. If its node stores the membership
- * without a type, these are both the number and its text, as 7 and "7".
+ * The entries of the adapter's tables that a socket leaves when it leaves `room`. Usually that is only `room`. If the
+ * socket's node does not know whether it joined the number 7 or the string "7", it leaves both.
  */
 function keysToLeave(socket: Socket | undefined, room: Room): Room[] {
   return (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : [...spellingsOf([room])];

@@ -6,7 +6,8 @@ import { tickCount } from "./ticks.js";
 
 /**
  * For how long after a node's last sign of life (10 s) the worker keeps dialling it although the cluster no longer
- * lists it. This applies only if the lost link was tunnelled through this instance's node: TCP may still work.
+ * lists it. This applies only if the lost link was tunnelled through this instance's node, or was being replaced by
+ * such a tunnel: a direct TCP connection may still work.
  */
 const DIALLED_TICKS = 40;
 

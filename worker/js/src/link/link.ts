@@ -1,8 +1,8 @@
 // One link to one node: the scheduling of its incoming frames, flow control and requests.
 //
-// Invariants: frames are sent and handled in order; the frames of one event-loop iteration leave in one write unless
-// they are many, change rooms or the iteration is long; `closed` is called once, after the last frame was handled, and
-// never from within `send`.
+// Invariants: frames are sent and handled in order, except that the reply to `syncAhead` skips the queue; the frames of
+// one event-loop iteration leave in one write unless they are many, change rooms or the iteration is long; `closed` is
+// called once, after the last frame was handled, and never from within `send`.
 //
 // A "turn" is one callback of the event loop, with its `nextTick` callbacks and microtasks. It handles the frames of
 // one connection only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before
@@ -355,7 +355,8 @@ export class Link {
   #schedule(turns = 0): void {
     if (this.#lastTurn && turns === 0) return;
     clearImmediate(this.#lastTurn);
-    // Callbacks that are queued together run in one event-loop iteration, with all ticks and microtasks in between.
+    // Queue all callbacks at once, so that they run in one event-loop iteration. Node.js still runs the `nextTick`
+    // callbacks and microtasks between any two of them.
     for (let turn = 0; turn < turns; turn++) setImmediate(this.#nextTurn);
     this.#lastTurn = setImmediate(this.#endIteration);
   }

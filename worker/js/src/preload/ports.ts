@@ -93,7 +93,7 @@ export class Ports {
   }
 
   /**
-   * Queries the supervisor whether it is the node that holds a port which a server has found in use. Retries while
+   * Finds out from the supervisor whether the node listens on the port that a server has found in use. Retries while
    * another process of the application may be about to pass that port to the node.
    */
   async stateOf({ requested: { port } }: Binding): Promise<PortState> {

@@ -1,8 +1,8 @@
 //! This shard's writes to the store and its reads from it.
 //!
 //! Invariants:
-//! - The store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
-//!   deletion, a marker or a confirmation.
+//! - The store receives requests in the order in which the slots made them. Appends are batched, so the pending batch
+//!   is passed on before any other request, such as a read or a deletion.
 //! - The store never refuses an append; the slots apply backpressure instead. The one exception is a new event for
 //!   `replay.events` or `replay.retain`, which is not stored if the store's index has no memory for it.
 //! - Nothing here waits.

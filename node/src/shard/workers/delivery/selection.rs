@@ -75,8 +75,8 @@ impl<'a> Selector<'a> {
         self.rooms.get(self.rooms.find(&RoomKey::new(namespace, &kind?.foreign_mark(name)))?)
     }
 
-    /// The members of the rooms `names`, which are either the included or the excepted rooms of `target`, as `part`
-    /// shows.
+    /// The members of the rooms `names`. `part` states whether those are the included or the excepted rooms of
+    /// `target`. If `target` marks the names as socket ids, each selects only the socket with that id.
     fn named(self, target: &'a Target, part: Part, names: &'a [ByteString]) -> impl Iterator<Item = ConnKey> {
         target.types.of(part, names).flat_map(move |(name, kind)| {
             let foreign = self.foreign(&target.namespace, name, kind);

@@ -51,7 +51,7 @@ class Pacer:
 
     @property
     def limit(self) -> int:
-        """How many packets the reader may handle at once. The others wait in the link's inbox."""
+        """How many packets the link's reader may handle without queueing them. The others wait in the link's inbox."""
         return 0 if self._is_active else min(self._size, _READER_PACKETS)
 
     def claim(self) -> bool:

@@ -1,7 +1,7 @@
 """Runs the handlers for a user's `online` and `offline` events, and reports their completion to the nodes.
 
 Invariant: the handlers for one user run one after another, and the last report for a user is repeated until a node has
-accepted it. That node sends the present status again if the handler ended late.
+accepted it. If that node had stopped waiting for the report, it sends the user's present status again.
 """
 
 import contextlib
@@ -88,7 +88,7 @@ class Statuses:
         return add if handler is None else add(handler)
 
     def receive(self, link: Link, status: Status) -> Calls | None:
-        """Queues a status event.
+        """Queues an `online` or `offline` event. It replaces any event of the same user that is still queued.
 
         Returns the calls that run its handlers, or None if the user's handlers already run.
         """

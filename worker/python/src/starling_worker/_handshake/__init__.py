@@ -1,1 +1,1 @@
-"""Passes handshakes through the application's HTTP server and middleware, and reports its settings to the nodes."""
+"""Passes handshakes through the application's HTTP server and middleware, and describes the application to nodes."""

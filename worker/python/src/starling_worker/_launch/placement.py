@@ -1,10 +1,13 @@
-"""Reports each HTTP server to the supervisor before it listens, and moves its sockets as the supervisor decides.
+"""Reports each HTTP server to the supervisor before it listens.
+
+The supervisor decides whether the node takes over the server's addresses. If so, the server listens on a private port.
 
 Invariants:
 - The node gets the addresses of only one HTTP application of a command. That application routes to a Socket.IO server,
   or is expected to create one.
-- A process links after the node has those addresses, and before its Socket.IO server admits a client.
-- After an unexpected error before the first link, the server listens at its own addresses as a stock server.
+- A process connects to the node as a worker after the node has those addresses, and before its Socket.IO server admits
+  a client.
+- After an unexpected error before that, the server listens at its own addresses, as it would without Starling.
 """
 
 import contextlib
@@ -159,7 +162,8 @@ class Placement:
         waiting, taken = self._waiting, self._taken
         target = taken.target if taken and self._is_late else waiting and waiting.server.find()
         if not target or target.obstacle or target.server.eio is not eio:
-            # Give up becoming a worker, unless the client only belongs to a second Socket.IO server of this process.
+            # A client has reached a Socket.IO server that will not become a worker, so this process runs without
+            # Starling. The exception is an additional Socket.IO server beside the one that will.
             if not target or target.obstacle or not target.further:
                 self.decline((target and target.obstacle) or UNKNOWN_SERVER)
             return True
@@ -233,12 +237,17 @@ class Placement:
             raise ObstacleError(verdict.reason)
 
     def _place_without_socket_io(self, front: Front, addresses: list[Address], is_private: bool) -> object:
-        """Reports an HTTP server that routes to no Socket.IO server. Returns `_LATER` if it must wait, or None."""
+        """Reports to the supervisor an HTTP server that routes to no Socket.IO server.
+
+        Returns `_LATER` if the node should take its address and wait for Socket.IO to be mounted on it, or else None.
+        """
         is_main = self._is_main()
-        # Search the heap for mounts only if the supervisor requires a worker: it is slow, and otherwise unused.
+        # Look for Socket.IO servers that this HTTP server may reach by a route that Starling cannot see. That scans the
+        # heap, which is slow, so do it only if the supervisor requires a worker.
         is_searched = is_main and records.servers and not self._stock_reason and control.needs_worker()
         hidden = sys.modules[_LINKER].hidden_paths(front.server) if is_searched else ()
-        # Do not wait for this server to get Socket.IO if that is mounted already, probably on another HTTP server.
+        # If the application has already mounted Socket.IO, probably on another HTTP server, do not expect it to mount
+        # Socket.IO on this one later.
         is_free = not (front.obstacle or self._stock_reason or self._waiting or (records.paths and not is_private))
         server = Facts.of(front.name, [address.port for address in addresses])._replace(
             socket_io="hidden" if hidden else "absent",
@@ -324,7 +333,7 @@ class Placement:
 def _can_watch(front: Front) -> bool:
     """Whether this HTTP server can become a worker later.
 
-    Call it only when needed, because it imports the whole package.
+    Call it only when needed, because it imports most of `starling_worker`.
     """
     # Without a supported python-socketio, the process never gets a worker.
     with contextlib.suppress(ImportError, AttributeError):

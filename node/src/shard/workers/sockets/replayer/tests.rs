@@ -20,7 +20,7 @@ use crate::{
 };
 
 const OF_0_6_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.6.0.txt"));
-/// A store of release 0.7.0, which also ran with `--retain score`. `lobby` got `score` events with 1, 2 and 3.
+/// A store that release 0.7.0 wrote with `--replay said --retain score`. `lobby` got `score` events with 1, 2 and 3.
 const OF_0_7_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.7.0.txt"));
 
 /// A store whose retained events have timestamps, from a run with only `--retain score`. `lobby` got `score` events
