@@ -79,7 +79,7 @@ async function connectCrowd(service) {
 
 /** @param {Service} service @param {keyof BROWSERS} browser @param {keyof balancers} kind */
 async function connectBrowser(service, browser, kind) {
-  // Under `start`, the manual has the probes on the application's port.
+  // Send the balancer's health checks to the application's port, as the manual advises for `starling start`.
   const { url, close } = await balancers[kind](service.instances.map((instance) => ({ url: instance.url, admin: instance.url })));
   service.defer(close);
   const counts = { total: connects, upgraded: 0, relayed: 0 };

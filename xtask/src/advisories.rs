@@ -1,8 +1,8 @@
 //! `cargo xtask advisories`: checks the Rust, npm and Python dependencies of a release for security advisories, with
 //! cargo-deny, `npm audit` and pip-audit.
 //!
-//! Invariants: a file passes only if its tool printed a complete report without findings, so a missing database is a
-//! failure; one failure does not stop the other checks.
+//! Invariants: a lock or requirements file passes only if its tool printed a complete report without findings, so an
+//! unreachable advisory database is a failure; one failure does not stop the other checks.
 
 use crate::{install, run};
 use anyhow::{Context, Result};

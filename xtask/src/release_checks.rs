@@ -1,7 +1,7 @@
 //! `cargo xtask release-checks`: runs the checks that a release needs and that CI has no time for.
 //!
-//! Invariants: each check is a command of xtask, which repeats it alone; a failure does not stop the later checks; a
-//! check that has passed on the same files does not run again.
+//! Invariants: each check is an xtask command, so it can be repeated on its own; a failure does not stop the later
+//! checks; a check that has passed on the same files does not run again.
 
 pub(crate) mod plan;
 mod record;

@@ -14,7 +14,7 @@ use super::{FREE, PipeUse, WINDOW};
 const BRIEF: usize = 2_048;
 /// The number of long-lived pipes (byte streams between nodes) for which a new link reserves capacity.
 const LONG_LIVED: usize = 1_024;
-/// The maximum number of long-lived pipes to one peer. The application usually reaches its memory limit first.
+/// The maximum number of long-lived pipes to one peer. It is so high that memory usually runs out first.
 const LONG_LIVED_MAX: usize = 1 << 18;
 /// The number of pipes (byte streams between nodes) of both kinds for which a new link reserves capacity.
 pub(crate) const PIPES: usize = BRIEF + LONG_LIVED;

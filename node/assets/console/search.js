@@ -25,8 +25,9 @@ export function currentSearch() {
 }
 
 /**
+ * The URL fragment for a search.
  * @param {Search} wanted
- * @param {string} [connection] The one whose timeline is open.
+ * @param {string} [connection] The connection whose timeline is open.
  */
 export function fragment({ search, at, within }, connection) {
   return `#${new URLSearchParams({ search, ...(at && { at: `${at}`, within: `${within}` }), ...(connection && { connection }) })}`;
@@ -69,7 +70,8 @@ function latestOccurrence(text) {
 async function submit(text) {
   const [, search = "", time] = text.match(ENDS_WITH_TIME) ?? [];
   const at = time ? latestOccurrence(time) : undefined;
-  // A room such as "12:34" looks like a time. If this request fails, so does the next refresh, which reports that.
+  // A name such as the room "12:34" looks like a time, so first test whether the whole text finds any entry. Ignore a
+  // failure of that request, because the next refresh would fail too, and report it.
   const isName = !at || (await get("trace", { search: text, limit: "1" }).then(({ entries }) => entries.length > 0, () => false));
   location.hash = fragment(isName ? { ...currentSearch(), search: text } : { search, at, within: DEFAULT_WITHIN });
 }

@@ -92,7 +92,8 @@ impl ProblemSampler {
         ProblemSampler(Arc::new(Semaphore::new(1)))
     }
 
-    /// Updates the metric before a scrape.
+    /// Starts an update of the metric `starling_problems`, and waits up to `SCRAPE_WAIT` for it. Does nothing during an
+    /// earlier update, or for `SCRAPE_PAUSE` after it.
     pub(super) async fn sample(&self, state: Shared) {
         let Ok(permit) = self.0.clone().try_acquire_owned() else { return };
         let (done, sampled) = oneshot::channel::<()>();

@@ -25,7 +25,7 @@ const IGNORED_KEYS: [&str; 11] = [
     "store.max_bytes",
     "store.sync_namespaces",
 ];
-/// Further environment variables that `starling check` ignores, because they point to running nodes or their ports.
+/// The environment variables that `starling check` ignores because they point to running nodes or their ports.
 const IGNORED_VARIABLES: [&str; 5] =
     ["STARLING_CLUSTER", "STARLING_KEY", "STARLING_READY_PORT", "STARLING_URL", "STARLING_ZONE"];
 

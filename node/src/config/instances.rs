@@ -1,4 +1,5 @@
-//! A cluster of identical instances: `STARLING_CLUSTER`, the ports that follow from it, and a node's drawn number.
+//! A cluster of identical instances: `STARLING_CLUSTER`, the ports that follow from it, and each node's randomly chosen
+//! number.
 //!
 //! Invariant: a configured `cluster.ordinal` is never replaced. A randomly chosen node number is replaced only if a
 //! running node has the same one, as after a data directory was copied.

@@ -9,7 +9,7 @@
 //! | `task` | One carried link from its dial to its end |
 //!
 //! Invariants:
-//! - Each peer receives the frames in the order of their envelopes.
+//! - Each peer receives its frames in the order in which the worker wrote them to the home link.
 //! - Copying never waits for a peer. A peer that reads too slowly loses its own link, and the worker resends.
 //! - When the home link ends, the peers still receive what the worker has sent.
 

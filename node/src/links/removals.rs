@@ -1,14 +1,16 @@
 //! Delays an operation until the [removals](crate::worker::causes) that its sender could know of have been applied, on
 //! every kind of link. A removal is any bulk join, leave or disconnect.
 //!
-//! A node announces each removal to its workers before a client can react to it. A worker names those removals before
-//! its next operation, and resends them with it. A feed names those that its node has. A stored message that arrives
-//! without its marker has no stamp, so it waits for all the removals that the peers have. If no peer lists them, its
-//! room's members are closed.
+//! A node announces each removal to its workers before a client can react to it. A worker lists the announced removals
+//! before its next operation, and again if it resends that operation. A node that forwards its emitters' operations
+//! lists the removals that it has received. A stored message that arrives only from its room's owner, and not on its
+//! sender's link, has no such list. It waits for all removals that the peers have. If no peer reports those, the node
+//! closes the connections of the room's members.
 //!
-//! A node that lacks a named removal pauses the link. If the removal is overdue, the node *settles* it: it requests the
-//! operation from its peers, and closes the sockets that this would change. The other clients are then served again.
-//! Until that operation arrives, a later one can give it an effect on further sockets, which are then closed too.
+//! A node that lacks a listed removal pauses the link. If the removal is overdue, the node *settles* it: it requests
+//! the removal from its peers, and closes the sockets that it would change. The other clients are then served again.
+//! Until the removal arrives from its sender, a later operation can make it apply to further sockets, which are then
+//! closed too.
 //!
 //! Invariants:
 //! - No operation reaches a socket on which a removal that precedes it is outstanding.
@@ -195,8 +197,8 @@ fn prevent_recovery(context: &Context, Bulk { target, action, .. }: &Bulk) {
     }
 }
 
-/// The position up to which this node has the operations of a worker or emitter feed that is not linked now. If this
-/// node started after that link ended, it has adopted its peers' position.
+/// The position up to which this node has the operations of `source`: a worker, or one node's emitters, whose link has
+/// ended. If this node started after that link ended, it has adopted its peers' position.
 fn absent_position(context: &Context, source: u64) -> Option<u64> {
     context.workers.continuity().position_of(&id_of(source))
 }

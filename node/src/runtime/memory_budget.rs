@@ -1,8 +1,8 @@
 //! One budget for what a node keeps only in case it is needed: the journal, history in memory, and the backlogs of links.
 //!
-//! Invariant: the journal yields first, then history, and the backlogs last. The journal keeps a share, because a store
-//! fills any space that it gets. The event ids and the store's index that `replay` needs cannot be evicted, so they are
-//! subtracted first.
+//! Invariant: when memory is short, the journal shrinks first, then history, and the backlogs last. The journal keeps a
+//! minimum share, because history would otherwise grow to fill the whole budget. The event ids and the store's index
+//! that `replay` needs cannot be evicted, so they are subtracted from the budget first.
 
 const MIB: u64 = 1 << 20;
 /// The budget is one in this many of the bytes that are left. The rest is for bursts, and for the application's next

@@ -84,9 +84,9 @@ pub(super) async fn until_offered<T>(
         let turn = take_turn(node, arrival, &waiting).await?;
         let now = clock::now();
         let (is_retry, has_allowance) = (retries.next() <= now, pacing.allows_early(now));
-        // A waiting handshake is offered to a worker at the times at which its client would have retried. Offer it
-        // earlier only outside a burst, because those retries alone already load the application as much as they would
-        // a plain Socket.IO server.
+        // Offer a waiting handshake to a worker on the schedule on which its client would reconnect if a plain
+        // Socket.IO server were down. Offer it earlier only outside a burst, so that the application gets no steeper
+        // burst than without Starling.
         let is_early = !waiting.has_met_crowd() && has_allowance;
         let is_last = until <= now && (is_retry || !is_in_crowd);
         if is_last || (!awaits_processes(node, now) && (turn.is_some() || is_retry || is_early)) {

@@ -1,11 +1,12 @@
-//! The workers' reports on connected sessions, which stand in for `PARK` if a worker and a node are lost together.
+//! The workers' snapshots of connected sessions. A worker normally stores a session for recovery when its socket
+//! disconnects (`PARK`). The snapshots allow a recovery even if the worker and the socket's node are lost together.
 //!
-//! A worker sends a snapshot of a session, its *report*, to the session's node and to one other. The socket's next
-//! join, leave or direct emit makes the report stale, so the worker withdraws it on all links and soon sends a new one.
+//! A worker sends a snapshot, called a *report*, to the session's node and to one other. The socket's next join, leave
+//! or direct emit makes the report stale, so the worker withdraws it on all links and soon sends a new one.
 //! `shard::workers::recovery::reporting` compares the reports that the nodes have received.
 //!
 //! Invariants:
-//! - A node that has an operation of a worker also has that worker's earlier withdrawals.
+//! - A node receives a worker's withdrawal before any later operation of that worker.
 //! - Memory is bounded. A node that had to drop an entry has no [`Evidence`] for any session.
 
 use std::{collections::BTreeMap, time::Duration};

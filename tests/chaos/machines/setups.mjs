@@ -24,7 +24,7 @@ export function applicationOf({ program }) {
 }
 
 export class Setup {
-  /** Counts the machines, to number their names. A separate node takes its node number from the end of its name. */
+  /** Counts the machines, to number their names. In the setup "separate", that number becomes the node's number. */
   #machines = 0;
   #language;
   #recover;

@@ -29,8 +29,8 @@ for (const language of LANGUAGES) {
     const [one, other] = await service.addMany(2);
     await service.healthy();
     for (const room of range(8).map((n) => `answer ${n}`)) {
-      // With an earlier member, the shard is already subscribed to the room, so the new client's join needs a separate
-      // read.
+      // Give half of the rooms an earlier member. The shard is then already subscribed to the room, so the new client's
+      // join must read the room's stored events separately.
       if (room > "answer 3") await (await Page.open(one)).do(["join", room]);
       assert.deepEqual(await ask(await Page.open(one), room), STREAMED, room);
     }

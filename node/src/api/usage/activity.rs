@@ -123,9 +123,9 @@ pub(super) fn own(node: &NodeState, steps: Steps) -> Vec<ActivityPoint> {
     steps.intervals().map_while(point).collect()
 }
 
-/// The traffic statistics that other nodes have shared earlier, apart from the node processes in `except`. They are
-/// fetched from the peer `keeper`, which has kept them for longer. Without a `keeper` or its reply, this node's own
-/// copies are used.
+/// The traffic statistics that nodes have shared earlier, apart from those of the node processes in `except`. They are
+/// fetched from `keeper`, a peer whose statistics reach further back than this node's. Without a `keeper` or its reply,
+/// this node's own copies are used.
 async fn copies(node: &NodeState, keeper: Option<NodeId>, steps: Steps, except: Vec<Run>) -> Vec<Traffic> {
     if let Some(keeper) = keeper {
         let request = serde_json::to_vec(&PeerRequest::Copies { steps, except: except.clone() }).unwrap_or_default();

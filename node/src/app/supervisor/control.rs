@@ -3,7 +3,8 @@
 //! handle.
 //!
 //! Invariants:
-//! - A connection belongs to the execution whose token it presents. Any other is closed.
+//! - A connection presents the token of one execution (a run of the application's command), and belongs to that
+//!   execution. A connection without a valid token is closed.
 //! - A worker keeps its connection open until its process ends.
 
 use std::{
@@ -202,8 +203,9 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
-        // Free the reserved `PORT`. After these three requests it may be reserved again, because a migration script
-        // also sends them, and the server that starts after the script may lack Starling's preload code.
+        // The supervisor may have bound `PORT`, to keep a server without the worker package from listening there. Free
+        // it now. After `Loaded`, `Place` or `Variables` it may be bound again: a migration script also sends those,
+        // and the server that starts after the script may lack the package.
         members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_) | Action::Variables(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {

@@ -44,7 +44,7 @@ const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
 /// In a deploy, how long a process's HTTP responses may continue after its stop signal. Without a limit, a server that
 /// waits for an endless response would never exit.
 const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
-/// How long a plain process keeps its clients after its signal, and how long a hung one delays a reload.
+/// How long a plain single server keeps its clients after its stop signal, and how long a hung process delays a reload.
 const FAREWELL: Duration = Duration::from_secs(2);
 /// How long the application's processes may take to exit after their stop signal, in a deploy and in a shutdown. The
 /// shutdown's limit is long, because a service manager applies its own.

@@ -1,4 +1,5 @@
-//! Drives the application processes that a reload has left running outside the regular set, until they end.
+//! Runs tasks concurrently. The supervisor uses it for the processes that a reload leaves running: old ones that still
+//! serve their clients, and new ones that it has given up on.
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::mpsc;

@@ -99,8 +99,8 @@ async fn consider(coordinator: &Coordinator) {
     let Coordinator { context, local, .. } = coordinator;
     let (own, first) = (local.report(), members(context).iter().map(|(node, _)| *node).min());
     let compares = own.evens && first == Some(context.node) && local.watch(|watch| watch.is_comparison_due());
-    // Keep checking after this node has disconnected clients, because they may overload the node that they reconnect
-    // to.
+    // Check the cluster for overload while this node is overloaded, and for a while after it has disconnected clients
+    // for that reason, because they may overload the node that they reconnect to.
     let relieves = own.overload.is_some() || own.recent_relief_s().is_some();
     if !relieves && !compares {
         return;
@@ -114,8 +114,8 @@ async fn consider(coordinator: &Coordinator) {
         Decision::Move(_) | Decision::Later => false,
         Decision::Stay => true,
     };
-    // Mark the comparison of the nodes' connection counts as done only if it is still due. If the membership changed
-    // while it ran, another comparison must follow.
+    // Record that the nodes' connection counts have been compared. Skip that if the membership has changed meanwhile,
+    // so that they are compared again. Such a change makes `is_comparison_due` false until the membership is stable.
     if is_decided && !relieves && local.watch(|watch| watch.is_comparison_due()) {
         local.watch(Watch::note_compared);
     }

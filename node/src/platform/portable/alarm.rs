@@ -1,4 +1,4 @@
-//! The alarm of `linux`, from Tokio's timers.
+//! A portable replacement for the kernel timer in `linux::alarm`, built on Tokio's timers.
 
 use std::{io, time::Duration};
 

@@ -96,7 +96,8 @@ export default [
       ${REDIS} ${SHARED_PORT}
       serve(io);
     })();`, { redis: true }),
-  // On a busy machine the stock side of these can lose a WebSocket, so CI tests them under start alone, in start/servers.test.mjs.
+  // On a busy machine, the `node:cluster` scenarios below can lose a WebSocket when they run without Starling. CI
+  // therefore runs them only under `starling start`, in start/servers.test.mjs.
   cluster("sticky with the cluster adapter", STICKY_PRIMARY + PRIMARY_ADAPTER, CLUSTER_ADAPTER + STICKY_WORKER, {}),
   cluster("sticky with the Redis adapter", STICKY_PRIMARY, REDIS + STICKY_WORKER, { redis: true }),
   cluster("sticky with one process", STICKY_PRIMARY, STICKY_WORKER, { processes: 1, visit: ordinary }),

@@ -54,7 +54,7 @@ export interface SessionOptions {
   /** Whether the server has `connectionStateRecovery`. */
   hasRecovery: boolean;
   resume: boolean;
-  /** `replays` is whether a room has a replay or, without a room, the namespace. */
+  /** `replays` returns whether stored events are replayed in `room` or, without a room, in the whole namespace. */
   rules: { readonly hasReplay: boolean; replays(room: string | undefined): boolean };
   report: Report;
 }

@@ -47,7 +47,8 @@ use crate::{
 /// How to end a failed attempt to recover a session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    /// False if the cluster does not know the session, but a worker created it and may still have it in memory.
+    /// Whether the session is certainly lost. False if the cluster does not know the session, but a worker created it
+    /// and may still have it in memory.
     pub(crate) is_final: bool,
     pub(crate) last_record: Kind,
 }

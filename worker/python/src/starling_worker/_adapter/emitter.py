@@ -111,7 +111,8 @@ class Emitter:
         table = self._server.manager.rooms.get(namespace, ())
         if isinstance(room, str):
             return room in table
-        # Also try the room's string name, under which the table may list a join that another process has made.
+        # Look up a room both as given and by its string name, because the manager may list a join by another process
+        # under that name.
         return any(each in table or room_name(each) in table for each in as_list(room))
 
     def _send(

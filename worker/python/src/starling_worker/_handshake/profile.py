@@ -144,8 +144,8 @@ class Profiler:
             self._is_set_up = True
             self._site.search_mounts()
             self._compare_paths()
-            # Warn if the path is unknown under Sanic or Tornado. Check that the framework is imported too, because
-            # python-socketio can select its `async_mode` even if the application does not use it.
+            # Warn if the server runs on Sanic or Tornado, and its URL path is unknown. The framework must be imported,
+            # because python-socketio can select it as `async_mode` even if the application does not use it.
             is_hidden = self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}
             if is_hidden and self._site.path is None and not self._is_supervised:
                 self._notices.once(_UNKNOWN_PATH)

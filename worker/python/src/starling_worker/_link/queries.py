@@ -38,8 +38,8 @@ _MAX_PER_LINK = 48
 class _Progress:
     """The query state of one link.
 
-    `requested` and `confirmed` count the worker's room changes whose confirmation it has requested from the node, and
-    has received. `queries` counts the unanswered queries.
+    The worker sends `SYNC` to learn that the node has applied its room changes. `requested` counts the changes before
+    the last `SYNC` sent, and `confirmed` those before the last one answered. `queries` counts the unanswered queries.
     """
 
     requested: int = 0

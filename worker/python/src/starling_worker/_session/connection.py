@@ -31,7 +31,10 @@ class Admission(Enum):
     PENDING = auto()
     """The connect handler is running, and the node does not have the socket yet."""
     EARLY = auto()
-    """The connect handler is still running, but a history join or a query has made the node admit the socket."""
+    """The connect handler is still running, but the node already has the socket.
+
+    The handler has needed that, to join a room with its history or to query the members of a room.
+    """
     DONE = auto()
 
 
@@ -62,7 +65,10 @@ class Recoverable:
     size: int = 0
     """The total size in bytes of `early` and `unconfirmed`."""
     in_transit: bool = False
-    """Whether the node has yet to confirm a recovered socket's `ADMIT`, and so may have closed its connection first."""
+    """Whether the node has yet to confirm the `ADMIT` frame of a recovered socket.
+
+    Until it does, the connection may have closed before the node received that frame.
+    """
     parked: bool = False
     """The socket has disconnected, and its client can recover the session."""
 
@@ -77,7 +83,7 @@ class Snapshot(NamedTuple):
     parks: list[Callable[[], None]]
     """Functions that store each socket's session for recovery.
 
-    They run if the connection ends before its node has read the release.
+    They run if the connection ends before its node has learned that this worker has released it for a move.
     """
 
 
@@ -104,9 +110,9 @@ class Socket:
     They are held back, and sent after the replay of that room's stored events.
     """
     later_events: Sequence[tuple[Sequence[str] | None, Packet]] = ()
-    """The events that are held back until the socket's admission, so that they do not overtake `early_events`.
+    """The events that wait for the socket's admission, so that they do not overtake the broadcasts in `early_events`.
 
-    Each is paired with the rooms of the early events that it must follow, or with None if it requests an ack.
+    Each is paired with those of its rooms that had a waiting broadcast, or with None if it requests an ack.
     """
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
@@ -149,7 +155,8 @@ class Connection:
     stand_in: bool = False
     """Whether this is a temporary connection without sockets on the node.
 
-    It serves a trial run of the connect handler, or the last disconnect handlers of a client that was moving.
+    It exists to run handlers: the connect handler, to find the user of a client that wants to recover a session, or the
+    disconnect handlers of a socket that has ended while it was moving to another worker.
     """
     scope: Scope = field(default_factory=Scope)
     has_cause: bool = False
@@ -200,7 +207,10 @@ class Connection:
     """The newest handler thread sets this when it finishes."""
     resumed: bool = False
     extra_turns: int = 0
-    """How many extra times this moved connection's handler threads have waited for the previous handler to end."""
+    """The total number of short waits for the previous handler, beyond the usual limit before each handler's thread.
+
+    Only a connection that has moved here from another worker may exceed that limit.
+    """
     release: tuple[Release, float] | None = None
     """The node's unanswered request to release the connection to another worker, and the time of its arrival."""
     released: bool = False
@@ -217,5 +227,5 @@ class Connection:
 released_sids: ContextVar[frozenset[str]] = ContextVar("released_sids", default=frozenset())
 # The socket whose connect handler runs in this context.
 connecting_sid: ContextVar[str | None] = ContextVar("connecting_sid", default=None)
-# The temporary connection, as for a trial run of the connect handler, whose handlers run in this context.
+# The temporary connection (see `Connection.stand_in`) whose handlers run in this context.
 current_stand_in: ContextVar[Connection | None] = ContextVar("current_stand_in", default=None)

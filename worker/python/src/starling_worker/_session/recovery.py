@@ -32,7 +32,8 @@ _EARLY_BYTES = 64 << 20
 class Recovery:
     """Sends events and room changes so that a session can be recovered.
 
-    The caller holds the worker's lock. A socket that can neither recover nor resume gets plain writes.
+    The caller holds the worker's lock. The events for a socket that can neither recover nor resume are sent in `WRITE`
+    frames, which the node does not record for recovery.
     """
 
     def __init__(self, links: Links, reports: Reports) -> None:
@@ -152,8 +153,8 @@ class Recovery:
                 backup.send(outgoing.position(position) + outgoing.emit(0, socket.sid, previous, packet))
         report = session.claim, session.last, session.changes, state
         self._links.send_park(outgoing.park(socket.namespace, socket.sid, *report))
-        # Count this as a room change, so that later presence queries wait for it. After a graceful close, the node
-        # still lists the socket until it gets `PARK`.
+        # Count `PARK` as a room change, so that later presence queries wait for it. After a graceful close, the node
+        # still lists the socket as a room member until it gets `PARK`.
         socket.connection.link.changes += 1
 
     def _delay(self, connection: Connection, session: Recoverable, packet: Packet, has_ack: bool) -> None:

@@ -35,7 +35,8 @@ def saved_additions(frame: Restore) -> str | None:
 class Sessions:
     """Saves and restores the sockets' sessions.
 
-    The caller holds the worker's lock. `touch` needs no lock, because waiting for it would reorder handler threads.
+    The caller holds the worker's lock. Only `touch` may be called without it, because handler threads that waited for
+    the lock could continue in another order.
     """
 
     def __init__(self, server: Any, reports: Reports) -> None:
@@ -124,7 +125,8 @@ class Sessions:
     def restore(self, connection: Connection, frame: Restore) -> int | None:
         """Restores a socket's saved session.
 
-        Returns its claim number if it is recoverable. Raises `ValueError` if the client needs a new session.
+        Returns the session's claim number, which rises at each recovery, or None if the session is not recoverable.
+        Raises `ValueError` if the client needs a new session.
         """
         saved, environ = _state.decode(frame.state), self._server.environ[connection.eio_sid]
         claim: int | None = frame.claim or saved.get("claim")
