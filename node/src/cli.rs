@@ -130,8 +130,8 @@ enum Command {
     Sockets(sockets::SocketsArgs),
     /// Stop a running node gracefully, as SIGTERM does: disconnect its clients gradually and hand over its slots.
     Drain(DrainArgs),
-    /// Make a node that waits for its peers serve without them, and show the old events that it withholds. Run it on one
-    /// node, if the others are lost for good.
+    /// Make a node serve without waiting for its peers, and stop hiding old events that they may have erased. Run it on
+    /// one node, if the others are lost for good.
     Bootstrap(AdminArgs),
     /// Move connections from overloaded nodes to the others, for example after adding nodes.
     Rebalance(RebalanceArgs),
@@ -229,7 +229,7 @@ enum ConfigCommand {
         /// Print the problems as JSON, to standard output.
         #[arg(long)]
         json: bool,
-        /// Check it for `starling start` instead of `starling serve`.
+        /// Check the configuration for `starling start` instead of `starling serve`.
         #[arg(long)]
         start: bool,
         #[command(flatten)]

@@ -38,7 +38,8 @@ pub(crate) struct EncodedFrame(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SlotsRequest {
-    /// Also search the stores of other commands for `unused_store`. That opens them, and can take seconds.
+    /// To find an `unused_store`, also search the stores of other commands that `starling start` has run in the same
+    /// directory. That can take seconds.
     #[serde(default)]
     search_other_stores: bool,
 }
@@ -53,13 +54,15 @@ pub(crate) struct SlotsAnswer {
     /// The namespace and the name of each room with a damaged message on some node, up to 1,000 for each node.
     #[serde(default)]
     pub(crate) damaged_rooms: Vec<(String, String)>,
-    /// A folder on this node with the events of an earlier start, which this one does not use. No call reads or erases those.
+    /// A folder on this node's machine with stored events that the running node does not use. No API call reads or
+    /// erases those events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unused_store: Option<String>,
-    /// Whether other commands of the application's directory have stores on this node, which may have such events.
+    /// Whether other commands that `starling start` has run in the same directory have stores on this machine.
+    /// `search_other_stores` checks them for events.
     #[serde(default)]
     pub(crate) has_other_stores: bool,
-    /// The names that may have retained events, each in a hidden room of its own.
+    /// The event names for which `replay.retain` may have stored events, including names that it no longer lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) retained: Vec<String>,
 }

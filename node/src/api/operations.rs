@@ -30,7 +30,8 @@ pub(super) async fn cluster_report(state: &State) -> ClusterReport {
 pub(crate) struct BootstrapReport {
     /// False if the node had already joined a cluster.
     pub(crate) was_waiting: bool,
-    /// Whether the node withheld its old events, which it now shows.
+    /// Whether the node was hiding its old stored events from clients, because absent nodes might have erased them. It
+    /// no longer hides them.
     #[serde(default)]
     pub(crate) was_withholding: bool,
 }

@@ -24,9 +24,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct RelayReport {
     /// All open WebSockets.
     websockets: u64,
-    /// Those that one node relays to another, by why their session has not moved.
+    /// The open WebSockets that one node relays to the node with their session, counted by the reason why the session
+    /// has not moved.
     relayed: BTreeMap<String, u64>,
-    /// The properties of the request for which the guards of two instances last had different results.
+    /// The request properties that kept a session from moving, because the application's middleware set them
+    /// differently on two instances. Each node reports its latest case.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     differing_properties: BTreeSet<String>,
 }

@@ -43,11 +43,11 @@ pub(super) struct TraceQuery {
     kind: Option<Kind>,
     /// How far back to look, such as `10m`, `09:30` (UTC) or a timestamp. Default: as far as the record reaches.
     since: Option<String>,
-    /// Only entries up to this time, in the same forms. Default: now.
+    /// Only entries up to this time: an age such as `10m`, `09:30` (UTC) or a timestamp. Default: now.
     until: Option<String>,
     /// Only entries within five minutes of this time. `since` and `until` replace those bounds.
     around: Option<String>,
-    /// The most entries, up to 5,000. The newest are returned, or those nearest to `around`. Default: 200.
+    /// The maximum number of entries, up to 5,000. The newest are returned, or those nearest to `around`. Default: 200.
     limit: Option<usize>,
 }
 

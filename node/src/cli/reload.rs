@@ -36,8 +36,8 @@ pub(super) struct ReloadArgs {
 /// The flags that only `reload` has.
 #[derive(Debug, Default, Args)]
 pub(super) struct LingerArgs {
-    /// Let the old processes keep their clients for this long, such as 2h. Wrong for shared state without
-    /// workers.route_by [default: drain.linger].
+    /// Let the old processes keep their clients for this long, such as 2h. Do not use it if clients share state in
+    /// memory, unless workers.route_by keeps them in one process [default: drain.linger].
     #[arg(long, value_name = "DURATION", value_parser = parse_limit, conflicts_with = "stop_first")]
     linger: Option<u64>,
     /// Stop the lingering processes, and start none.

@@ -19,7 +19,8 @@ use crate::config::{AdapterMode, CheckRun, Code, Flag, Launch, NodeConfig, Probl
 
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
-    /// The port on which the application listens. In a cluster, only a worker then passes a probe there.
+    /// The port on which the application listens. In a cluster, the node reserves it, so that a process that runs
+    /// without Starling cannot pass a health check there.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// What becomes of the application's adapter [default: keep if it has one, or else replace].
@@ -50,8 +51,8 @@ pub(super) struct StartArgs {
     /// Clients stay connected during a reload (the worker option `resume`).
     #[arg(long)]
     resume: bool,
-    /// Let old processes keep their clients for this long after a reload or SIGTERM. Wrong for shared state without
-    /// workers.route_by [drain.linger].
+    /// Let old processes keep their clients for this long after a reload or SIGTERM. Do not use it if clients share
+    /// state in memory, unless workers.route_by keeps them in one process [drain.linger].
     #[arg(long, value_name = "DURATION")]
     linger: Option<String>,
     /// Configuration file of the node (TOML).

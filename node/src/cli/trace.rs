@@ -42,13 +42,13 @@ pub(super) struct TraceArgs {
     /// far as the record reaches; with --follow, not at all].
     #[arg(long, value_name = "TIME")]
     since: Option<Moment>,
-    /// Only entries up to this time, in the same forms.
+    /// Only entries up to this time: an age such as 10m, a time in UTC such as 09:30, or a timestamp of the trace.
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     until: Option<Moment>,
     /// Only entries within five minutes of this time. --since and --until replace those bounds.
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     around: Option<Moment>,
-    /// The most past entries. The newest are printed, or those nearest to --around.
+    /// The maximum number of past entries. The newest are printed, or those nearest to --around.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5000))]
     limit: u16,
     /// Keep printing, with the events, acks, joins and leaves of the selected connections.

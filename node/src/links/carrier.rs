@@ -166,7 +166,8 @@ impl Carrier {
     /// need that.
     fn stamp_before(&mut self, link: u32, frames: &[u8]) {
         if envelope::is_hello(frames) {
-            // Only the other links get this stamp. It names operations that the new link's node may never receive.
+            // `HELLO` starts a new link. Send the pending causal dependencies before it, so that only the older links
+            // get them: they list operations that the new link's node may never receive.
             self.stamp_all();
         } else if let Some(outlet) = self.outlets.get(&link).filter(|_| envelope::is_relay(frames)) {
             let stamp = Bytes::from(self.stamper.stamp_one(self.context.workers.causes()));

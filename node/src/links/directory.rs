@@ -102,10 +102,11 @@ pub(crate) struct NodeWorkers {
     /// Its `replay.events`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replay: Vec<String>,
-    /// Its `replay.retain`, each name with the time from which its values are sent, in Unix milliseconds.
+    /// The event names in the node's `replay.retain`, each with a time in Unix milliseconds. Retained events from
+    /// before that time are not sent. The time is 2^64 - 1 unless every node retains the name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) retain: BTreeMap<String, u64>,
-    /// Why its last automatic rebalance gave up, unless the members have changed since.
+    /// Why the node's last automatic rebalance gave up moving clients. Absent once the cluster's members have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unbalanced: Option<String>,
 }
@@ -124,9 +125,11 @@ pub(crate) struct WorkerReport {
     pub(crate) id: String,
     /// The name that the worker states.
     pub(crate) name: String,
-    /// `active`, `standby`, `lingering`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
+    /// `active`, `standby`, `stopping`, `lingering` (an old process that keeps its clients after a reload or SIGTERM),
+    /// `job` (only emits), or `slow` (misses pings, or has too many unread packets).
     pub(crate) state: String,
-    /// `local` for a process of this instance, `quic` for a link that its own node carries, or `tcp`.
+    /// How the worker reaches this node: `local` if it is a process of this instance, `quic` if it connects through
+    /// another instance's node, or else `tcp`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) transport: Option<String>,
     /// Its client connections on this node.
@@ -139,19 +142,23 @@ pub(crate) struct WorkerReport {
     /// The number of its last broadcast or bulk operation on this link. Absent while it misses its pings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) position: Option<u64>,
-    /// How long its event loop has been blocked since it linked, in milliseconds. Absent until it has reported that.
+    /// The total time for which the worker's event loop has been blocked since it linked to this node, in milliseconds.
+    /// Absent until the worker has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocked_ms: Option<u64>,
     /// The share of the last second in which its event loop was not idle, from 0 to 1. Absent until it has reported that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) utilization: Option<f64>,
-    /// How long a client's packet waits for it now, in milliseconds. Absent on a carried link.
+    /// How long a client's packet now waits until the worker handles it, in milliseconds. Absent if `transport` is
+    /// `quic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) wait_ms: Option<u64>,
-    /// The event whose handlers have recently run longest. Present only while the wait is at least a second.
+    /// The event whose handlers have recently run longest. Present only while clients' packets wait at least a second
+    /// for the worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) slow_event: Option<String>,
-    /// What it still has while it lingers. Only its own node reports that.
+    /// The remaining clients, keys and time of a worker in the state `lingering`. Only the node of the worker's own
+    /// instance reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lingering: Option<LingeringReport>,
 }

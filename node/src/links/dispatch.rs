@@ -175,7 +175,8 @@ impl<'a> Dispatcher<'a> {
         }
         sender.retain_missing(&mut stamp, &context.metrics);
         if !stamp.is_empty() {
-            // Another link may be waiting for what this one has collected.
+            // Send this link's batched operations to the shards before pausing, as another link may be waiting for
+            // them.
             self.batches.flush().await;
             self.batches.sender().wait_for(stamp, &context.metrics).await;
         }

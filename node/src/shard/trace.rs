@@ -114,7 +114,8 @@ impl<'a> Tracer<'a> {
         worker: Option<&Link>,
         now: Instant,
     ) {
-        // An earlier dismissal is not the reason for the end of this socket, nor for that of its connection.
+        // Forget that the server refused or disconnected an earlier socket of this connection. That does not explain
+        // why this socket ends, or why the connection later does.
         self.clients.traced_mut().set_dismissal(socket.key, None);
         let subject = self.subject(socket);
         let cause = match why {

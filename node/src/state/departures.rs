@@ -41,7 +41,7 @@ pub(crate) struct DepartedInstance {
     pub(crate) generation: u64,
     /// Whether it was stopped. Otherwise it has crashed or is unreachable.
     pub(crate) left: bool,
-    /// Its last number of connections, if that is known.
+    /// The number of connections that the instance last reported, if it has reported any.
     pub(crate) clients: Option<u64>,
 }
 

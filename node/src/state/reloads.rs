@@ -112,10 +112,10 @@ pub(crate) struct DeploySummary {
     /// The HTTP requests whose client left before the response began.
     #[serde(default)]
     pub(crate) abandoned_requests: u64,
-    /// The memberships of sockets in the application's rooms, at the start.
+    /// The memberships of sockets in the application's rooms when the deploy began.
     #[serde(default)]
     pub(crate) memberships_before: u64,
-    /// The same at the end. It is 0 until the figures are final.
+    /// The memberships of sockets in the application's rooms after the deploy. It is 0 until `settled` is true.
     #[serde(default)]
     pub(crate) memberships_after: u64,
     /// Whether a stock server has served before or after the deploy. The figures then lack its clients and requests.

@@ -18,13 +18,15 @@ pub(crate) struct Options {
     /// Programs in each language. One in twenty also replaces an instance.
     #[arg(long, default_value_t = 1_000)]
     programs: u32,
-    /// Further programs with a chain of causes and effects beside a stalled instance [default: half as many].
+    /// Further programs whose calls depend on each other while an instance stalls [default: half of --programs].
     #[arg(long)]
     chains: Option<u32>,
-    /// Further programs with removals during a cut or a long pause. Fifty share each fault [default: half as many].
+    /// Further programs that remove sockets from rooms during a network partition or a long pause of an instance. Fifty
+    /// programs share each fault [default: half of --programs].
     #[arg(long)]
     cuts: Option<u32>,
-    /// Further programs with late pages under --replay and --retain. Fifty share each fault [default: half as many].
+    /// Further programs in which clients join late under --replay and --retain, mostly during a fault. Fifty programs
+    /// share each fault [default: half of --programs].
     #[arg(long)]
     pasts: Option<u32>,
     /// The modes to compare, of keep, mesh, routed and tcp [default: keep,mesh,routed].

@@ -117,8 +117,10 @@ pub(crate) struct Costs {
     /// The tables to measure.
     #[arg(long, default_value = "costs,users,connects,rooms")]
     measure: String,
-    /// The deployments, of which the first is the reference. `sticky` is `mesh` with sticky sessions, and `cluster` is
-    /// `start` as a cluster, without them. `connects` also takes `streams` and `recover`.
+    /// The deployments to compare; the first is the reference. `stock` runs without Starling, and `again` repeats it to
+    /// show the noise. `start` keeps Redis, `cluster` also joins the nodes in a cluster, `mesh` replaces Redis, and
+    /// `sticky` is `mesh` with sticky sessions. `--measure connects` also takes `streams` (stock with Redis Streams)
+    /// and `recover` (`mesh` with --recover).
     #[arg(long, default_value = "stock,again,start,mesh")]
     sides: String,
     /// The numbers of users for `users`, as rising multiples of ten. By default they rise until every side fails.
@@ -133,7 +135,7 @@ pub(crate) struct Costs {
     /// The absolute path of an earlier `starling` binary, for the sides `before` and `mesh-before`.
     #[arg(long, requires = "before_tree")]
     before: Option<String>,
-    /// The absolute path of the checkout with the built worker packages of that binary.
+    /// The absolute path of the checkout with the built worker packages for the binary of --before.
     #[arg(long)]
     before_tree: Option<String>,
 }
@@ -173,10 +175,11 @@ pub(crate) struct Routing {
     /// The processes of each instance in the measurement at saturation; 0 omits it.
     #[arg(long, default_value_t = 8)]
     workers: u32,
-    /// The instances that take turns at sending. With several, each event has a stamp.
+    /// The number of instances that send the events in rotation. With several, the cost includes keeping their events
+    /// in causal order.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     senders: u32,
-    /// The events of one turn. Short turns and many rounds suit a small difference.
+    /// The events in one measurement of one cluster. To detect a small difference, use few events and many --rounds.
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
     events: u32,
     /// Rounds of each fault of one instance; 0 omits them.
@@ -185,7 +188,8 @@ pub(crate) struct Routing {
     /// Kills of a sender, after which the lost events are counted; 0 omits them.
     #[arg(long, default_value_t = 10)]
     kills: u32,
-    /// The absolute path of another `starling` binary. Its cluster over QUIC replaces the other sides.
+    /// The absolute path of another `starling` binary. Compares a cluster of each binary over QUIC, instead of QUIC
+    /// with TCP links and Redis.
     #[arg(long)]
     against: Option<String>,
 }
@@ -296,7 +300,7 @@ pub(crate) struct ReplayMemory {
     /// Short-lived rooms of the scenario `rooms`.
     #[arg(long, default_value_t = 1_000_000)]
     rooms: u32,
-    /// Events to each of those rooms.
+    /// Events to each room of the scenario `rooms`.
     #[arg(long, default_value_t = 3)]
     steps: u32,
     /// Seconds of the scenario `events`.

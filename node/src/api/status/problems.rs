@@ -34,7 +34,8 @@ pub(crate) struct Problem {
     pub(crate) node: Option<String>,
     /// A sentence for people.
     pub(crate) text: String,
-    /// When it happened, in Unix milliseconds. Only a crash or an exception has that.
+    /// When the problem occurred, in Unix milliseconds. Only `worker_crash`, `instance_lost` and `exception` have a
+    /// time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) time: Option<u64>,
 }

@@ -36,12 +36,12 @@ pub(crate) struct EventsReport {
     /// The names in this node's `replay.events`, whether they were used or not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replayed: Vec<ReplayedEvent>,
-    /// The same for `replay.retain`.
+    /// The names in this node's `replay.retain`, whether they were used or not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) retained: Vec<ReplayedEvent>,
 }
 
-/// A name of `replay.events` or `replay.retain`.
+/// An event name that is listed in `replay.events` or `replay.retain`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ReplayedEvent {
     event: String,
@@ -50,7 +50,7 @@ pub(crate) struct ReplayedEvent {
     /// Whether a client has received an event of this name since the nodes' start.
     #[serde(default)]
     sent: bool,
-    /// If none has: a name that clients have received, and of which this one may be a misspelling.
+    /// An event name that clients have received, and of which `event` may be a misspelling. Absent if `sent` is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     similar: Option<String>,
 }

@@ -47,9 +47,9 @@ impl Steps {
 pub(crate) struct Traffic {
     /// The end of the interval, in Unix milliseconds.
     pub(crate) time: u64,
-    /// Open connections at that time.
+    /// Open connections at the end of the interval.
     pub(crate) connections: u64,
-    /// Those of them that use HTTP long-polling.
+    /// Open connections that use HTTP long-polling, at the end of the interval.
     pub(crate) polling: u64,
     /// Clients whose handshake waits for a worker or for `workers.connect_rate`.
     #[serde(default)]
@@ -60,7 +60,7 @@ pub(crate) struct Traffic {
     pub(crate) sent: u64,
     /// Closed connections, by the `reason` of `starling_connections_closed_total`.
     pub(crate) closed: BTreeMap<String, u64>,
-    /// The same connections, by the `cause` of `starling_disconnects_total`.
+    /// Closed connections, by the `cause` of `starling_disconnects_total`.
     #[serde(default)]
     pub(crate) causes: BTreeMap<String, u64>,
 }

@@ -21,11 +21,12 @@ use crate::runtime::clock;
 pub(crate) struct Load {
     /// Its client connections.
     pub(crate) clients: u64,
-    /// Its open keys of `workers.route_by`.
+    /// The keys of `workers.route_by` that are still in use on the worker.
     pub(crate) keys: u64,
 }
 
-/// A worker that keeps its clients and its open keys, and gets no others.
+/// An old worker that keeps its clients after a reload or SIGTERM. It gets a new connection only if that has a key
+/// of `workers.route_by` that is still in use on the worker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct LingeringReport {
     #[serde(flatten)]
