@@ -7,56 +7,61 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { isolate } from "../../tests/support/machines.mjs";
-import { script, Service } from "../../tests/support/service/service.mjs";
+import { LANGUAGES, script, Service } from "../../tests/support/service/service.mjs";
 import { alternate, printTable, ratio, spread } from "../applications/rounds.mjs";
+import { CALLS, CALLS_OF, EVENTS, MESSAGE, SIZES, STORED } from "./calls.mjs";
 
 await isolate();
 
 const { values } = parseArgs({ options: { instances: { type: "string" }, rounds: { type: "string" }, only: { type: "string" } } });
 const [instances, rounds] = [Number(values.instances), Number(values.rounds)];
-const [CALLS, EVENTS, MESSAGE] = [1000, 50, { user: "ann", text: "x".repeat(100) }];
-/** The rooms whose history is read. There are enough of them for each instance to own some. */
-const ROOMS = Array.from({ length: 30 }, (_, number) => `chat:${number}`);
 const cwd = fileURLToPath(new URL(".", import.meta.url));
+const env = { STARLING_WORKERS__HISTORY: "chat:*" };
 
-/** @typedef {{ client: import("socket.io-client").Socket, emit(kind: string): Promise<number> }} Side */
+/** Connects the members of a room, which acknowledge each `ask`. @param {Service} service @param {import("./calls.mjs").Room} room */
+async function fill({ instances: all }, room) {
+  const members = [];
+  while (members.length < SIZES[room]) {
+    const member = await all[members.length % all.length].connect({ auth: { rooms: [room] } });
+    members.push(member.on("ask", (_, ack) => ack(true)));
+  }
+  return members;
+}
 
-/** @type {Record<string, (side: Side) => Promise<number>>} */
-const FEATURES = {
-  "`await socket.join` in a loop": ({ client }) => client.emitWithAck("join", CALLS),
-  "Python emitter": ({ emit }) => emit("single"),
-  "Python emitter, in a batch": ({ emit }) => emit("batch"),
-  [`Reading ${EVENTS} stored events`]: ({ client }) => client.emitWithAck("read", ROOMS, EVENTS, CALLS),
-};
-
-/** @param {Service} service @returns {Promise<Side>} */
-async function start(service) {
-  const isStock = service.release.mode === "stock";
-  if (isStock) await service.startRedis();
-  for (const instance of await service.addMany(instances)) if (!isStock) await instance.confirmWorker();
-  await service.healthy();
-  const client = await service.instances[0].connect();
-  await client.emitWithAck("append", ROOMS, 2 * EVENTS, MESSAGE);
+/** Starts the Python job, and returns the function that makes it emit. @param {Service} service */
+async function startJob(service) {
   const job = await service.startJob({ command: script("python", "job") });
   const lines = createInterface(job.child.stdout);
   const failed = job.exited.then(() => Promise.reject(new Error(job.output)));
   failed.catch(() => {});
-  const emit = async (/** @type {string} */ kind) => {
+  return async (/** @type {string} */ kind) => {
     job.child.stdin.write(`${kind} user:7 ${CALLS}\n`);
     return Number(await Promise.race([once(lines, "line"), failed]));
   };
-  return { client, emit };
 }
 
-const env = { STARLING_WORKERS__HISTORY: "chat:*" };
-const services = ["stock", "mesh"].map((mode) => new Service({ mode, command: script("node", "application"), cwd, env }));
-try {
-  const [sides, rows] = [await Promise.all(services.map(start)), []];
-  for (const [name, measure] of Object.entries(FEATURES).filter(([name]) => name.includes(values.only ?? ""))) {
-    const [stock, starling] = (await alternate(sides, 1 + rounds, measure)).map((times) => times.slice(1));
-    rows.push([name, spread(stock, 1), spread(starling, 1), ratio(starling, stock)]);
+/** @param {Service} service @param {string} language @returns {Promise<import("./calls.mjs").Side>} */
+async function start(service, language) {
+  const isStock = service.release.mode === "stock";
+  if (isStock) await service.startRedis();
+  for (const instance of await service.addMany(instances)) if (!isStock) await instance.confirmWorker();
+  await service.healthy();
+  const client = await service.instances[0].connect({ auth: { rooms: [] } });
+  if (language === "node") await client.emitWithAck("append", STORED, 2 * EVENTS, MESSAGE);
+  const members = { small: await fill(service, "small"), large: await fill(service, "large") };
+  return { client, members, emit: await startJob(service) };
+}
+
+for (const language of LANGUAGES) {
+  const services = ["stock", "mesh"].map((mode) => new Service({ mode, command: script(language, "application"), cwd, env }));
+  try {
+    const [sides, rows] = [await Promise.all(services.map((service) => start(service, language))), []];
+    for (const [name, measure] of Object.entries(CALLS_OF[language]).filter(([name]) => name.includes(values.only ?? ""))) {
+      const [stock, starling] = (await alternate(sides, 1 + rounds, measure)).map((times) => times.slice(1));
+      rows.push([name, spread(stock, 1), spread(starling, 1), ratio(starling, stock)]);
+    }
+    printTable([language, "Stock, µs", "Starling, µs", "Ratio"], rows);
+  } finally {
+    await Promise.all(services.map((service) => service.close()));
   }
-  printTable(["Call", "Stock, µs", "Starling, µs", "Ratio"], rows);
-} finally {
-  await Promise.all(services.map((service) => service.close()));
 }

@@ -254,7 +254,7 @@ pub(crate) struct Features {
     /// Instances of each service.
     #[arg(long, default_value_t = 3)]
     instances: u32,
-    /// Rounds of 1,000 calls for each row.
+    /// Rounds for each row.
     #[arg(long, default_value_t = 9)]
     rounds: u32,
     /// Only the rows whose name contains this, such as `emitter`.
