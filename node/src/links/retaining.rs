@@ -65,7 +65,8 @@ struct Target {
     foreign: Option<ByteString>,
 }
 
-/// Records and stores the broadcasts of one link whose events are in `replay.retain`.
+/// Handles one link's broadcasts of the events named in `replay.retain`: notes their arrival at this node, and stores
+/// or deletes their rooms' retained events.
 pub(super) struct Retaining<'a> {
     context: &'a Context,
     link: Arc<Link>,

@@ -149,10 +149,10 @@ pub(crate) struct Scaling {
     /// The application's languages.
     #[arg(long, default_value = "node,python")]
     languages: String,
-    /// The servers of the part `scale-out`.
+    /// The setups that the `scale-out` measurement compares: stock servers, `start` alone, or `start` with those flags.
     #[arg(long, default_value = "stock,start,balance,recover")]
     sides: String,
-    /// The length of the part `even`.
+    /// How many minutes the `even` measurement runs.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
 }

@@ -69,7 +69,7 @@ export class Adapters {
     for (const { adapter } of this.#namespaces.values()) this.#roomReads.watch(adapter.rooms);
   }
 
-  /** After the stop signal, makes an application without an adapter disconnect only the sockets of this process. */
+  /** After the stop signal, an application without an adapter that disconnects all sockets affects only its own. */
   watchStop(hasSignal: () => boolean): void {
     this.#services.stopDisconnects.applyWhile(() => this.#use.name === null && hasSignal());
   }

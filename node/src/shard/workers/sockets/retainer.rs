@@ -42,7 +42,8 @@ use crate::{
 /// the read is retried. This long after the event's arrival, the retries stop and the event counts as deleted.
 const FIRST_WRITE_MAX: Duration = Duration::from_secs(10);
 
-/// Records that a new member awaits the room's retained events. Call this after a join that its worker has announced.
+/// Records that a new member awaits the room's retained events. Call this after a join for which the socket's
+/// worker has sent `AWAIT_REPLAY` or `AWAIT_REPLAY_SINCE`.
 pub(crate) fn note_join(gateway: &mut impl Host, room: &RoomKey, socket: &SocketRef) {
     let settings = &gateway.env().settings;
     let names = settings.config.replay.retain.len();

@@ -10,7 +10,8 @@ import time
 from collections.abc import Iterator, Sized
 
 _BATCH_SECONDS = 0.01
-# A batch of packets may take this many times as long as other tasks have taken since the previous batch.
+# A batch of packets may exceed `_BATCH_SECONDS`, up to this multiple of the time that other tasks have taken since the
+# previous batch.
 _SHARE = 9
 # The most client packets that a link's reader handles without queueing them, and the most in a first batch.
 _READER_PACKETS = 4

@@ -99,9 +99,9 @@ class Vacate(NamedTuple):
     request: int
     key: str
     may_keep: bool = False
-    """Whether the worker may keep the routing key if a node has granted it that key (`LOCATE`).
+    """True for a `LOCATE` frame: the worker keeps the routing key if a node has granted it that key.
 
-    If not (`VACATE`), the worker replies only once it no longer holds the key.
+    False for `VACATE`: the worker replies only once it no longer holds the key.
     """
 
 
