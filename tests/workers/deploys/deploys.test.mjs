@@ -50,7 +50,7 @@ describe("deploys", { concurrency: 3 }, () => {
     assert.match(await app.deploy("reload", [], { cwd, variables: { KEY: "2" } }), /reloading the application in \S+\/b /);
     assert.equal(await app.page("/v"), "200 b,1,x");
     release("c");
-    const fromOther = { cwd: other.folder, variables: { KEY: "3" } };
+    const fromOther = { cwd: other.folder, variables: { KEY: "3", PORT: app.port } };
     assert.match(await app.deploy("restart", ["--update-env", "--port", app.port], fromOther), /lacks OLD/);
     assert.deepEqual([await app.page("/v"), other.log], ["200 c,3,", ["start"]]);
 
@@ -123,7 +123,6 @@ describe("deploys", { concurrency: 3 }, () => {
     assert.deepEqual(app.log, ["npmrc", "script,a NODE_OPTIONS=b"]);
     app.write("start.sh", "NODE_OPTIONS=--no-warnings node server.js");
     script("sh start.sh");
-    await assertFails(app.command(["restart", ...app.admin, "--timeout", "1"]), /it keeps starting/);
-    await app.until(() => app.output.includes("a script has replaced NODE_OPTIONS"));
+    await assertFails(app.command(["restart", ...app.admin, "--timeout", "90"]), /a script has replaced NODE_OPTIONS/);
   });
 });

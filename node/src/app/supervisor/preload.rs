@@ -4,14 +4,13 @@
 use std::{
     env,
     ffi::OsString,
-    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
 use tokio::process::Command;
 
 use super::{group::Processes, placement::Hooks, workers::Workers};
-use crate::{files::bundle, platform};
+use crate::{files::bundle, platform, state::NodeState};
 
 const PRELOAD: &str = "node_modules/starling-worker/dist/cjs/preload.js";
 /// The npm package with the `starling` command, which depends on the package with the preload.
@@ -167,13 +166,16 @@ pub(super) fn shows_taken_port(output: &str) -> bool {
 
 /// Text to append to the message about a process's exit, if its `output` shows a cause that concerns Starling's
 /// preload. Otherwise empty.
-pub(super) fn hint_after_exit(output: &str, client_port: SocketAddr) -> String {
+pub(super) fn hint_after_exit(output: &str, node: &NodeState) -> String {
     if let Some(line) = output.lines().find(|line| line.contains(HIDDEN)) {
         return format!(": {}", line.trim_start_matches("error: ").replace(char::is_control, " "));
     }
     // `EADDRINUSE` on the node's port suggests that the preload was not loaded, because the preload prevents that
     // error.
-    let is_refused = |line: &str| line.contains("EADDRINUSE") && line.ends_with(&format!(":{}", client_port.port()));
+    let mut ports = node.application.ports().numbers();
+    ports.push(node.settings().config.server.listen.port());
+    let is_refused =
+        |line: &str| line.contains("EADDRINUSE") && ports.iter().any(|port| line.ends_with(&format!(":{port}")));
     if output.lines().any(is_refused) { format!("; perhaps {REPLACED}") } else { String::new() }
 }
 

@@ -150,7 +150,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
         // The output of a process that has ended may still be in its pipes.
         let mut output = candidate.output;
         let _ = timeout(PROBATION, output.ended()).await;
-        Err(Failure { reason, output: output.tail() })
+        let output = output.tail();
+        Err(Failure { reason: reason + &preload::hint_after_exit(&output, self.node), output })
     }
 
     /// Starts the new process while the old one serves.

@@ -201,8 +201,7 @@ impl<'a> Runner<'a> {
         if let Ending::Refused(reason) = ending {
             return anyhow!(reason);
         }
-        let config = &self.launcher.node().settings().config;
-        let hint = preload::hint_after_exit(output, config.server.listen);
+        let hint = preload::hint_after_exit(output, self.launcher.node());
         let message = format!("the application ended before it served ({ending}){hint}");
         ApplicationExit::new(ending.passed_code().unwrap_or(1), message).into()
     }
