@@ -5,13 +5,12 @@ use crate::lanes::{Lane, Stage};
 /// The names of the groups into which the release checks are divided. CI runs each group on its own machine.
 pub(crate) const GROUPS: [&str; 8] = ["compat", "long", "machines", "stock", "upgrade", "apps", "model", "plant"];
 
-/// The order in which the groups of checks run on a single machine. `long` and `machines` mostly wait, which leaves CPU
-/// time to build the previous release for `upgrade`. `apps` runs after `upgrade`, because its load would make `upgrade`
-/// time out. `model` runs last, because it searches for a fixed time and covers less under load.
+/// The order of the groups on one machine. `machines` and `upgrade` have time limits and mostly wait, so they run
+/// beside each other, but beside no group that keeps both cores busy.
 pub(super) const STAGES: [Stage; 3] = [
-    &[Lane::Normal(&["long"]), Lane::Normal(&["machines"])],
-    &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"])],
-    &[Lane::Normal(&["apps", "model"])],
+    &[Lane::Normal(&["long"])],
+    &[Lane::Normal(&["machines"]), Lane::Normal(&["upgrade"])],
+    &[Lane::Normal(&["stock", "apps", "model"])],
 ];
 
 /// The groups of checks that mostly compile. They run beside `STAGES` at the lowest priority.
