@@ -17,8 +17,11 @@ describe("a worker that loses links", () => {
   const closes = () => nodes[0].metric("starling_worker_gap_closes_total", { cause: "link" });
   const start = (name, options) => startWorker(nodes, undefined, { url: relays[0].url, name, recover: true, ...options });
 
-  /** A steady worker with a client on each node, and a shaky one without clients. */
-  async function setUp(chat, options) {
+  /**
+   * A steady worker with a client on each node, and a shaky one without clients. A worker submits all its stored events
+   * through the link that it chose for the first. With `avoided`, the shaky one chooses none of those relays.
+   */
+  async function setUp(chat, options, avoided = []) {
     const [steady, causes] = [await start("steady"), []];
     steady.io.on("connection", (socket) => {
       socket.on("disconnect", (_reason, cause) => causes.push(cause?.message));
@@ -44,7 +47,10 @@ describe("a worker that loses links", () => {
       each(some, "cut");
       return eventually(() => shaky.starling.nodes.length === nodes.length - some.length);
     };
+    await cut(avoided);
     send(["room", chat]);
+    each(avoided, "restore");
+    await eventually(() => shaky.starling.nodes.length === nodes.length);
     await arrived();
     return { steady, shaky, clients, causes, send, arrived, cut };
   }
@@ -137,7 +143,7 @@ describe("a worker that loses links", () => {
   });
 
   test("if it is gone, a node takes its last operations from the others, and repeats none if it returns", async () => {
-    const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead");
+    const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead", {}, [relays[0]]);
     each([relays[0]], "mute");
     // Send the stored events first. A node delivers a stored event only after the bulk joins and leaves that its peers
     // have. The muted node will not receive those below in time, and would disconnect the client that they affect.
