@@ -314,8 +314,7 @@ keys! {
              handover may\ncontinue until shortly before this time, and the node then exits with an error. \"0s\" \
              means unknown.";
         drain.linger: "How long the old processes of `starling start` may keep their clients after a reload or SIGTERM. \
-             Do not use it\nif clients share state in memory, unless workers.route_by keeps them in one process. The \
-             shutdown, and so\ndrain.grace, begins afterwards.";
+             State that\nclients share needs workers.route_by. The shutdown, and so drain.grace, begins afterwards.";
 
         log.format: "Format of the log on standard error: \"text\" or \"json\".";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";
