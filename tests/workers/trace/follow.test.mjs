@@ -39,7 +39,9 @@ describe("the trace of a worker's clients", () => {
 
       ws.pause();
       let sent = 0;
-      await harness.eventually(() => socket.emit(`more ${++sent}`, "x".repeat(500_000)) && entries.some(({ kind, event }) => kind === "queued" && event.startsWith("more")));
+      // The kernel's buffers have grown meanwhile. They are full only when several events stay queued.
+      const isStuck = ({ kind, event }) => kind === "queued" && event.startsWith("more") && !entries.some(has({ kind: "written", event }));
+      await harness.eventually(() => socket.emit(`more ${++sent}`, "x".repeat(500_000)) && entries.filter(isStuck).length >= 5);
       for (const n of harness.range(10)) socket.emit(`last ${n}`, "x".repeat(200_000));
       await shows({ kind: "queued", event: "last 9" });
       ws.terminate();
