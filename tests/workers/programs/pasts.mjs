@@ -211,12 +211,12 @@ export class Pasts {
   async search({ seed, count, faults }) {
     if (count > faults.length * OUTAGE_LANES) throw new Error(`only ${OUTAGE_LANES} programs can share a fault`);
     const [all, reports] = [await fc.sample(fc.noBias(programs), { seed, numRuns: count }), []];
-    for (const [n, fault] of faults.entries()) reports.push(...(await this.#share(all.filter((_, at) => at % faults.length === n), fault)));
+    for (const [n, fault] of faults.entries()) reports.push(...(await this.run(all.filter((_, at) => at % faults.length === n), fault)));
     if (reports.length > 0) throw new Error(`${this.#language} has ${reports.length} programs with a wrong past for seed ${seed}.\n\n${reports.slice(0, 10).join("\n\n")}`);
   }
 
-  /** @param {Program[]} programs @param {Fault} [fault] */
-  async #share(programs, fault) {
+  /** Runs programs at the same time, and describes each wrong history. @param {Program[]} programs @param {Fault} [fault] */
+  async run(programs, fault) {
     const [deployment, round] = [this.#deployment, ++this.#rounds];
     // A link that the previous fault has ended drops volatile events until it has reconnected. These requests wait for
     // that.

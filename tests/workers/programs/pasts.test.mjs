@@ -18,6 +18,16 @@ for (const language of LANGUAGES) {
   });
 }
 
+test("a reply is not replayed before its question, although a partition has delayed the storing of the question", async (t) => {
+  const pasts = new Pasts("node");
+  t.after(() => pasts.close());
+  await pasts.start();
+  const line = (/** @type {number} */ shift) => ({ step: "emit", event: "line", to: ["a"], how: "plain", shift });
+  // The third instance asks, and the first replies. Each program has its own room, so the second owns some of them.
+  const program = { before: [], during: [line(1), line(0)], after: [{ step: "page", rooms: ["a"], shift: 0 }] };
+  for (const ms of [4000, 7000]) assert.deepEqual(await pasts.run(Array(30).fill(program), { kind: "split", instance: 1, ms }), []);
+});
+
 test("the oracle rejects each kind of wrong history", () => {
   const turn = (/** @type {string} */ event, how = "plain", to = ["a"]) => ({ event, how, to });
   const turns = [turn("line"), turn("line", "except"), turn("score"), turn("score"), turn("score", "plain", ["b"]), turn("line"), turn("note")];

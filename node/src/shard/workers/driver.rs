@@ -17,6 +17,7 @@ use super::{
     ordering::{
         operation::{Operation, Step},
         order::Pick,
+        sequencer::{REMOTE_TIMEOUT, TIMEOUT},
         storage::{self, Request},
     },
     recovery::{announcer, restorer::Restorer},
@@ -172,12 +173,9 @@ impl<'a, G: Host> Driver<'a, G> {
                 }
                 if let Shared::Marker(publish) = &shared {
                     let room = storage::stored_in(self.gateway.env(), publish);
-                    if !self.gateway.workers_mut().order.sequencer_mut().open_marker(
-                        link.id(),
-                        publish.number,
-                        room,
-                        self.now,
-                    ) {
+                    let deadline = self.now + if publish.submit.is_some() { TIMEOUT } else { REMOTE_TIMEOUT };
+                    let sequencer = self.gateway.workers_mut().order.sequencer_mut();
+                    if !sequencer.open_marker(link.id(), publish.number, room, deadline) {
                         return;
                     }
                 }

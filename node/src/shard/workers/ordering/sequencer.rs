@@ -33,6 +33,9 @@ use crate::{
 
 /// How long a marker waits for its frame, or a frame for its marker. A failover of the room's owner takes less.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a marker waits if another node has submitted its message. That node retries for five seconds. If a client
+/// here got the message earlier, its reply could be stored before the message itself.
+pub(crate) const REMOTE_TIMEOUT: Duration = Duration::from_millis(5_500);
 /// How much sooner a frame stops waiting for a worker without a link. The markers of other workers that wait behind it
 /// must not time out first, because that would break the room's order.
 const AWAITED_MARGIN: Duration = Duration::from_secs(1);
@@ -162,14 +165,15 @@ impl Sequencer {
         self.publishers.remove(&link);
     }
 
-    /// Registers a marker. Returns false if its frame delivers the message, or has done so.
-    pub(crate) fn open_marker(&mut self, link: LinkId, number: u64, room: RoomKey, now: Instant) -> bool {
+    /// Registers a marker, which waits for its frame until `deadline`. Returns false if its frame delivers the message,
+    /// or has done so.
+    pub(crate) fn open_marker(&mut self, link: LinkId, number: u64, room: RoomKey, deadline: Instant) -> bool {
         let Some(publisher) = self.publishers.get_mut(&link) else { return false };
         publisher.last = publisher.last.max(number);
         let is_new =
             number > publisher.before && publisher.early.remove(&number).is_none_or(|delivered| delivered != room);
         if is_new {
-            publisher.open.insert(number, (room, now + TIMEOUT));
+            publisher.open.insert(number, (room, deadline));
         }
         is_new
     }

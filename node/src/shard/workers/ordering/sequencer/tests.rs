@@ -34,11 +34,11 @@ fn old_frames_whose_markers_were_lost_do_not_follow_a_subscription() {
 #[test]
 fn markers_are_due_in_the_order_of_their_frames() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
-    sequencer.open_marker(A, 1, r.clone(), now);
+    sequencer.open_marker(A, 1, r.clone(), now + TIMEOUT);
     sequencer.push(frame("r", 1, "b", 11), now);
     sequencer.push(frame("r", 2, "a", 1), now);
     assert!(sequencer.release(&r, now).is_none() && !sequencer.is_due(A, 1, &r));
-    sequencer.open_marker(B, 11, r.clone(), now);
+    sequencer.open_marker(B, 11, r.clone(), now + TIMEOUT);
     assert!(sequencer.is_due(B, 11, &r) && sequencer.close_marker(B, 11, &r).is_some());
     assert!(sequencer.is_due(A, 1, &r) && sequencer.close_marker(A, 1, &r).is_some());
     assert!(sequencer.sweep(now + TIMEOUT).is_empty() && sequencer.is_idle());
@@ -47,7 +47,7 @@ fn markers_are_due_in_the_order_of_their_frames() {
 #[test]
 fn a_marker_without_a_frame_is_due_at_the_next_frame_or_after_the_timeout() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
-    sequencer.open_marker(A, 1, r.clone(), now);
+    sequencer.open_marker(A, 1, r.clone(), now + TIMEOUT);
     assert!(!sequencer.is_overdue(A, 1, now) && sequencer.is_overdue(A, 1, now + TIMEOUT));
     sequencer.push(frame("r", 1, "a", 2), now);
     assert!(sequencer.is_due(A, 1, &r) && sequencer.close_marker(A, 1, &r).is_none());
@@ -58,7 +58,7 @@ fn a_frame_that_outwaits_its_marker_is_delivered_once() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.push(frame("r", 1, "a", 1), now);
     assert!(sequencer.release(&r, now + TIMEOUT).is_some_and(|release| release.only.is_none() && release.timed_out));
-    assert!(!sequencer.open_marker(A, 1, r, now));
+    assert!(!sequencer.open_marker(A, 1, r, now + TIMEOUT));
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_frame_that_precedes_the_first_link_of_its_sender_is_delivered_once() {
     sequencer.push(frame("r", 1, "a", 1), now);
     assert!(sequencer.release(&r, now).is_some());
     sequencer.link(A, "a".into(), 0);
-    assert_eq!([1, 2].map(|number| sequencer.open_marker(A, number, r.clone(), now)), [false, true]);
+    assert_eq!([1, 2].map(|number| sequencer.open_marker(A, number, r.clone(), now + TIMEOUT)), [false, true]);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_frame_of_another_room_does_not_replace_a_marker() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.push(frame("r", 1, "a", 1), now);
     assert!(sequencer.release(&r, now + TIMEOUT).is_some());
-    assert!(sequencer.open_marker(A, 1, room("s"), now));
+    assert!(sequencer.open_marker(A, 1, room("s"), now + TIMEOUT));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_frame_from_before_the_link_does_not_wait() {
 fn a_late_frame_reaches_only_sockets_that_joined_with_history_after_its_marker() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     for number in [1, 2] {
-        sequencer.open_marker(A, number, r.clone(), now);
+        sequencer.open_marker(A, number, r.clone(), now + TIMEOUT);
     }
     sequencer.close_marker(A, 1, &r);
     sequencer.add_joiner(&r, CLIENT, 0, now);
@@ -113,7 +113,7 @@ fn a_late_frame_reaches_only_sockets_that_joined_with_history_after_its_marker()
 #[test]
 fn history_ends_before_the_first_frame_whose_marker_is_undelivered() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
-    sequencer.open_marker(A, 1, r.clone(), now);
+    sequencer.open_marker(A, 1, r.clone(), now + TIMEOUT);
     let history = [frame("r", 1, "b", 9), frame("r", 2, "a", 1), frame("r", 3, "b", 10)];
     for _ in 0..2 {
         assert_eq!(sequencer.subscribed(&r, &history, now), 1);
@@ -137,7 +137,7 @@ fn a_marker_skips_a_socket_that_has_its_message_from_a_second_longer_read() {
 fn workers_that_wait_for_each_other_are_released() {
     let ((mut sequencer, now), oldest) = (linked(), BTreeMap::from([(A, 1), (B, 11)]));
     for (link, number, name) in [(A, 1, "r"), (A, 2, "s"), (B, 11, "s"), (B, 12, "r")] {
-        sequencer.open_marker(link, number, room(name), now);
+        sequencer.open_marker(link, number, room(name), now + TIMEOUT);
     }
     sequencer.push(frame("r", 1, "b", 12), now);
     assert!(!sequencer.break_cycle(&oldest, now));
@@ -148,7 +148,7 @@ fn workers_that_wait_for_each_other_are_released() {
 #[test]
 fn a_marker_without_a_frame_is_unconfirmed_until_the_history_has_it() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
-    sequencer.open_marker(A, 2, r.clone(), now);
+    sequencer.open_marker(A, 2, r.clone(), now + TIMEOUT);
     sequencer.close_marker(A, 2, &r);
     sequencer.confirm(A, &r, &[frame("r", 1, "a", 1), frame("r", 2, "b", 11)], true);
     assert!(sequencer.is_unconfirmed(A, &r, now) && !sequencer.is_unconfirmed(A, &r, now + TIMEOUT));
@@ -160,7 +160,7 @@ fn a_marker_without_a_frame_is_unconfirmed_until_the_history_has_it() {
 fn a_marker_does_not_time_out_while_earlier_frames_keep_arriving() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     for number in [1, 2] {
-        sequencer.open_marker(A, number, r.clone(), now);
+        sequencer.open_marker(A, number, r.clone(), now + TIMEOUT);
     }
     sequencer.push(frame("r", 1, "a", 1), now + TIMEOUT / 2);
     sequencer.close_marker(A, 1, &r);
@@ -181,7 +181,7 @@ fn a_frame_waits_for_the_marker_that_its_worker_resends() {
     sequencer.push(frame("r", 1, "a", 1), now);
     assert!(sequencer.release(&r, now).is_none());
     let link = relink(&mut sequencer);
-    assert!(sequencer.open_marker(link, 1, r.clone(), now) && sequencer.close_marker(link, 1, &r).is_some());
+    assert!(sequencer.open_marker(link, 1, r.clone(), now + TIMEOUT) && sequencer.close_marker(link, 1, &r).is_some());
 }
 
 #[test]
@@ -193,5 +193,13 @@ fn a_long_break_delays_one_frame_and_repeats_none() {
     sequencer.push(frame("r", 2, "a", 2), later);
     assert!(sequencer.release(&r, later).is_some() && sequencer.release(&r, later).is_some());
     let link = relink(&mut sequencer);
-    assert_eq!([1, 2, 3].map(|number| sequencer.open_marker(link, number, r.clone(), now)), [false, false, true]);
+    assert_eq!(
+        [1, 2, 3].map(|number| sequencer.open_marker(link, number, r.clone(), now + TIMEOUT)),
+        [false, false, true]
+    );
+}
+
+#[test]
+fn a_marker_of_another_node_waits_until_that_node_has_given_up_its_publish() {
+    assert!(REMOTE_TIMEOUT > mesh::slot::Limits::default().patience);
 }
