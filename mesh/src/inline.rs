@@ -10,6 +10,8 @@
 //!   ends only the task, as it does on the mesh thread.
 //! - The future is dropped when its [`InlineTask`] is, even while wakers exist.
 
+mod deferred;
+
 use std::{
     cell::RefCell,
     collections::VecDeque,
@@ -27,6 +29,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 
+pub use self::deferred::Transmitter;
 use crate::Timers;
 
 /// The most polls of one [`run_woken`], in all and per task.
@@ -158,7 +161,7 @@ impl Shared {
 impl Wake for Shared {
     fn wake(self: Arc<Self>) {
         let is_collected = WOKEN.try_with(|woken| woken.borrow_mut().as_mut().map(|it| it.push_back(self.clone())));
-        if is_collected != Ok(Some(())) {
+        if is_collected != Ok(Some(())) && !deferred::defer(&self) {
             self.wake_host();
         }
     }
@@ -251,6 +254,21 @@ mod tests {
         assert_eq!(adder.sum_and_wakeups(), (1, 0));
         adder.numbers.send(2).unwrap();
         assert_eq!(adder.sum_and_wakeups(), (1, 1));
+    }
+
+    #[test]
+    fn a_transmitter_runs_the_tasks_that_its_thread_has_woken_and_leaves_the_last_to_their_host() {
+        let (adder, mut transmitter, woken) = (Adder::start(), Transmitter::default(), Arc::<Count>::default());
+        let waker = Waker::from(woken.clone());
+        let mut transmit = || assert!(Pin::new(&mut transmitter).poll(&mut Context::from_waker(&waker)).is_pending());
+        transmit();
+        [1, 2].into_iter().for_each(|number| adder.numbers.send(number).unwrap());
+        assert_eq!((adder.sum_and_wakeups(), woken.0.load(Relaxed)), ((0, 0), 1));
+        transmit();
+        assert_eq!(adder.sum_and_wakeups(), (3, 0));
+        adder.numbers.send(4).unwrap();
+        drop(transmitter);
+        assert_eq!(adder.sum_and_wakeups(), (3, 1));
     }
 
     #[test]

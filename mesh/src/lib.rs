@@ -63,6 +63,7 @@ pub use driver::{Driver, bind};
 pub use error::{BatchError, BindError, KeyError, RequestError, RotateError, RunError, SendError};
 pub use event::{Event, Handler, Responder};
 pub use handle::{LaneInfo, LinkInfo, LinkState, Mesh};
+pub use inline::Transmitter;
 pub use key::{ClusterKey, ClusterKeys};
 pub use lane::{LANE_HARD_BYTES, LANE_SOFT_BYTES, LANE_SPARE_BYTES, MAX_FRAME, MAX_MESSAGE};
 pub use pipe::{MAX_HEAD, Pipe, PipeError, PipeUse};

@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mesh::slot::Slots;
+use mesh::{Transmitter, slot::Slots};
 use tokio::{task::yield_now, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -86,6 +86,7 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
     let shard = Shard::new(number, context, slots, end);
     let mut readers = Readers::new()?;
     shard.spawn(server::accept(shard.clone(), port, listener));
+    shard.spawn(async { match Transmitter::default().await {} });
     if number == 0 {
         let metrics = shard.context().metrics.clone();
         shard.spawn(async move { log_refusals(&metrics).await });
