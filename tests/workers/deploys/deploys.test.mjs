@@ -123,6 +123,6 @@ describe("deploys", { concurrency: 3 }, () => {
     assert.deepEqual(app.log, ["npmrc", "script,a NODE_OPTIONS=b"]);
     app.write("start.sh", "NODE_OPTIONS=--no-warnings node server.js");
     script("sh start.sh");
-    await assertFails(app.command(["restart", ...app.admin, "--timeout", "90"]), /a script has replaced NODE_OPTIONS/);
+    for (const verb of ["reload", "restart"]) await assertFails(app.command([verb, ...app.admin, "--timeout", "90"]), /a script has replaced NODE_OPTIONS/);
   });
 });

@@ -323,8 +323,10 @@ impl<'s, 'a> Replacement<'s, 'a> {
                 (format!("{reason}; it is stopped once it has started, and --timeout would wait longer"), output)
             }
         };
-        let is_taken = ["EADDRINUSE", "ddress already in use"].iter().any(|text| output.contains(text));
-        let hint = if is_taken { ". If the application cannot run twice, use `starling restart`" } else { "" };
+        let mut hint = preload::hint_after_exit(&output, self.node);
+        if hint.is_empty() && preload::shows_taken_port(&output) {
+            hint.push_str(". If the application cannot run twice, use `starling restart`");
+        }
         Failure { reason: format!("{reason}; the old one keeps running{hint}"), output }
     }
 
