@@ -7,7 +7,7 @@ import { once } from "node:events";
  * @typedef {object} Side
  * @property {Socket} client A client of the first instance, whose application makes the calls.
  * @property {Record<Room, Socket[]>} members
- * @property {(kind: string) => Promise<number>} emit Makes the Python job emit `CALLS` events.
+ * @property {(kind: string) => Promise<number>} [emit] Makes the Python job emit `CALLS` events.
  * @typedef {keyof typeof SIZES} Room
  * @typedef {Record<string, (side: Side) => Promise<number>>} Calls
  */

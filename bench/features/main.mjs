@@ -49,7 +49,7 @@ async function start(service, language) {
   const client = await service.instances[0].connect({ auth: { rooms: [] } });
   if (language === "node") await client.emitWithAck("append", STORED, 2 * EVENTS, MESSAGE);
   const members = { small: await fill(service, "small"), large: await fill(service, "large") };
-  return { client, members, emit: await startJob(service) };
+  return { client, members, emit: language === "python" ? await startJob(service) : undefined };
 }
 
 for (const language of LANGUAGES) {
