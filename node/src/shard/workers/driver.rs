@@ -173,7 +173,10 @@ impl<'a, G: Host> Driver<'a, G> {
                 }
                 if let Shared::Marker(publish) = &shared {
                     let room = storage::stored_in(self.gateway.env(), publish);
-                    let deadline = self.now + if publish.submit.is_some() { TIMEOUT } else { REMOTE_TIMEOUT };
+                    // A resent or repaired marker is already old, so it does not need the longer wait.
+                    let is_fresh = !link.hello().start.is_late(publish.number);
+                    let deadline =
+                        self.now + if publish.submit.is_none() && is_fresh { REMOTE_TIMEOUT } else { TIMEOUT };
                     let sequencer = self.gateway.workers_mut().order.sequencer_mut();
                     if !sequencer.open_marker(link.id(), publish.number, room, deadline) {
                         return;
