@@ -224,11 +224,11 @@ impl Control {
                 Err(why) => return Ok(format!("failed 0 {why}\n")),
             },
             Action::Listen(addresses) => return self.listen(site, addresses, replace).await,
-            Action::Holds(port) => return Ok(format!("{}\n", self.ports().describe(site, port))),
+            Action::Holds(port) => return Ok(format!("{}\n", self.ports().describe(site, port).await)),
             Action::Release(port) => {
                 site.remove_port(port);
                 self.ports().release(port).await;
-                return Ok(format!("{}\n", self.ports().describe(site, port)));
+                return Ok(format!("{}\n", self.ports().describe(site, port).await));
             }
             // Another process of the command is the application.
             Action::Stock(_) if !members.all().is_empty() => {}

@@ -54,11 +54,11 @@ impl<'a> Ports<'a> {
     }
 
     /// The reply to `holds` for the execution of `site`.
-    pub(super) fn describe(&self, site: &Site, port: u16) -> &'static str {
+    pub(super) async fn describe(&self, site: &Site, port: u16) -> &'static str {
         let client_port = self.node.settings().config.server.listen;
         if site.bindings().iter().any(|binding| binding.address.port() == port) {
             "requested"
-        } else if port == client_port.port() || self.node.application.ports().numbers().contains(&port) {
+        } else if port == client_port.port() || self.node.application.ports().holds(port).await {
             "held"
         } else {
             "free"

@@ -95,6 +95,15 @@ impl ApplicationPorts {
         while closed.iter().any(|own| Arc::strong_count(&own.listener) > 1) {
             sleep(CLOSE_POLL_INTERVAL).await;
         }
+        // This closes the sockets, and must precede the release of the lock.
+        drop(closed);
+    }
+
+    /// Whether the node listens on this port or has reserved it. If the node is closing ports, this completes when
+    /// they are free, so that a process can bind the port after `false`.
+    pub(crate) async fn holds(&self, port: u16) -> bool {
+        let _closing = self.closing.lock().await;
+        self.numbers().contains(&port)
     }
 
     /// The addresses, oldest first.
@@ -129,5 +138,19 @@ mod tests {
         assert_eq!((first.as_mut().now_or_never(), second.as_mut().now_or_never()), (None, None));
         drop(at_shard);
         tokio::join!(first, second);
+    }
+
+    #[tokio::test]
+    async fn a_closing_port_is_reported_as_free_only_when_it_can_be_bound() {
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let ports = ApplicationPorts::default();
+        ports.add(address.into(), true).unwrap();
+        let at_shard = ports.subscribe().borrow().clone();
+        let (mut close, mut holds) = (pin!(ports.close(|_| true)), pin!(ports.holds(address.port())));
+        assert_eq!((close.as_mut().now_or_never(), holds.as_mut().now_or_never()), (None, None));
+        drop(at_shard);
+        let ((), is_held) = tokio::join!(close, holds);
+        assert!(!is_held);
+        TcpListener::bind(address).unwrap();
     }
 }
