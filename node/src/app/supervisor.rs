@@ -16,7 +16,7 @@
 //! | `unloaded`, `reservation` | Find the servers that run without Starling, and keep them from binding the port |
 //! | `adapter` | Checks and reports how the application's rooms are shared |
 //! | `own_processes` | Finds an application that serves from several processes without an adapter |
-//! | `objections` | Refuses a start that would give wrong results, unless that interrupts a service |
+//! | `objections` | Refuses an application that would give wrong results, or only warns if it already has users |
 //! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Reports where the history is stored, and checks that it belongs to this application |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
@@ -24,7 +24,7 @@
 //! | `exclusive`, `readmission` | Check that the application can run twice, and that a new version admits old users |
 //! | `summary`, `lost_rooms`, `faults` | Report a deploy's counts, lost room memberships and failing events |
 //! | `check` | The steps of `starling check` |
-//! | `stragglers`, `lingering`, `pool` | Run what a reload leaves: slow new processes, and old ones with clients |
+//! | `stragglers`, `lingering`, `pool` | Supervise slow new processes, and old ones with clients, after a reload |
 //! | `local_socket` | Lets a command find the application, and pass it variables |
 //! | `signals` | The signals that stop the command, and those for the application |
 //!

@@ -156,8 +156,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// Queues the worker's causal dependencies for all peers, at most once per read from the worker's link. The peers
-    /// receive them directly before the frames of that read, because all frames of earlier reads are already queued.
+    /// Queues, for all peers, the list of other senders' operations that they must apply before the worker's next
+    /// frames. This happens at most once per read from the worker's link, when all frames of earlier reads are queued.
     fn stamp_all(&mut self) {
         self.stamper.stamp_all(self.context.workers.causes(), &mut self.shared);
     }

@@ -163,7 +163,7 @@ impl<'a> Handshaker<'a> {
     pub(crate) fn decide(&mut self, link: LinkId, id: ConnId, verdict: Verdict, now: Instant) {
         let Some(handshake) = self.state.offered.get_mut(&id).filter(|it| it.link.id() == link) else { return };
         let Some(to) = handshake.verdict.take() else { return };
-        // Without a decision, the handshake is offered to another worker.
+        // Discard the decision of a worker that no longer serves. The handshake is then offered to another worker.
         let counts = handshake.link.is_open() && handshake.link.is_serving();
         if let Verdict::Refuse { status, .. } = verdict {
             // With this status, the handshake was for another server of the application.

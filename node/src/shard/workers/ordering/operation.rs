@@ -35,7 +35,7 @@ use crate::{
     },
 };
 
-/// One step in a worker's order.
+/// A worker's request to a shard, such as a join or a broadcast. Those for one room or socket keep their order.
 pub(crate) struct Operation {
     pub(crate) step: Step,
     pub(crate) _lease: Option<Lease>,

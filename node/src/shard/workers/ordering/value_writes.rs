@@ -104,8 +104,8 @@ impl ValueWrites {
         self.0.is_empty()
     }
 
-    /// Queues a write of a retained event. If that supersedes a write with an idempotency key, returns a message that
-    /// stores only the key. [`ValueWrites::start`] must follow.
+    /// Queues a write of a retained event, and keeps only the newest one. If the dropped write has an idempotency key,
+    /// the caller must publish the result, so that a retry is recognized. [`ValueWrites::start`] must follow.
     pub(crate) fn push(&mut self, write: Write, request: Option<Request>) -> Option<Publish> {
         let log = self.0.entry(write.log().clone()).or_default();
         log.requests.extend(request);
