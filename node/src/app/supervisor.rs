@@ -61,7 +61,6 @@ mod placement;
 mod pool;
 mod ports;
 mod preload;
-mod private_port;
 mod privileges;
 mod readmission;
 mod replacement;

@@ -5,17 +5,15 @@
 mod store;
 mod stray_value;
 
-use std::{
-    ffi::OsString,
-    io,
-    net::{Ipv4Addr, TcpListener},
-    path::PathBuf,
-};
+use std::{ffi::OsString, path::PathBuf, sync::Arc};
 
 use clap::Args;
 
 use super::{ServeArgs, sources};
-use crate::config::{AdapterMode, CheckRun, Code, Flag, Launch, NodeConfig, Problem, Raw, commands};
+use crate::{
+    config::{AdapterMode, CheckRun, Code, Flag, Launch, NodeConfig, Problem, Raw, Sources, commands},
+    net::reserved_port::ReservedPort,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
@@ -99,8 +97,7 @@ pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &st
         check,
         ..Launch::default()
     };
-    let [client, admin] = free_addresses()?;
-    let loaded = commands::load_start(launch, [&client, &admin], &mut sources, overrides).and_then(|config| {
+    let loaded = load_with_free_ports(launch, &mut sources, overrides).and_then(|config| {
         if config.check_run().is_some() {
             return Ok(config);
         }
@@ -115,17 +112,37 @@ pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &st
 /// The configuration that `starling start` would use without its own flags, such as `--workers`. This creates no files.
 pub(super) fn plan(arguments: &ServeArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
     let (launch, mut sources) = (Launch { processes: 1, ..Launch::default() }, sources::gather(arguments));
-    let [client, admin] = free_addresses()?;
-    sources::warn_if_unread(arguments, commands::load_start(launch, [&client, &admin], &mut sources, overrides))
+    sources::warn_if_unread(arguments, load_with_free_ports(launch, &mut sources, overrides))
 }
 
-/// Finds two free addresses on loopback.
-fn free_addresses() -> Result<[String; 2], Vec<Problem>> {
-    let find = || -> io::Result<_> {
-        // Both listeners are open at once, so that their ports differ.
-        let [first, second] =
-            [TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?];
-        Ok([first.local_addr()?.to_string(), second.local_addr()?.to_string()])
+/// Loads the configuration with two free loopback ports as the defaults of the client port and the admin port.
+fn load_with_free_ports(launch: Launch, sources: &mut Sources, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
+    let reserve = || {
+        ReservedPort::reserve()
+            .map_err(|error| vec![Problem::new(Code::Value, format!("no port on loopback is free: {error}"))])
     };
-    find().map_err(|error| vec![Problem::new(Code::Value, format!("no port on loopback is free: {error}"))])
+    let ports = [reserve()?, reserve()?];
+    let [client, admin] = ports.each_ref().map(|port| port.address().to_string());
+    let launch = Launch { _reserved_ports: Some(Arc::new(ports)), ..launch };
+    commands::load_start(launch, [&client, &admin], sources, overrides)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+    use crate::{net::dual_stack, platform};
+
+    #[test]
+    fn the_default_ports_stay_reserved_until_the_node_listens() {
+        let launch = Launch { processes: 1, ..Launch::default() };
+        let config = load_with_free_ports(launch, &mut Sources::of_text(None), "").unwrap();
+        for address in [config.server.listen, config.server.admin_listen] {
+            let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            assert_eq!(other.bind(&address.into()).unwrap_err().kind(), std::io::ErrorKind::AddrInUse);
+        }
+        platform::listen(config.server.listen, 2).unwrap();
+        dual_stack::bind(config.server.admin_listen.into()).unwrap();
+    }
 }

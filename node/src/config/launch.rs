@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     files::private_store::{Claim, PrivateStore},
-    net::address,
+    net::{address, reserved_port::ReservedPort},
 };
 
 /// The application that a node supervises.
@@ -38,6 +38,8 @@ pub(crate) struct Launch {
     pub(crate) instance: Option<Instance>,
     /// The defaults of the command.
     pub(crate) defaults: Vec<Flag>,
+    /// Holds the default client port and admin port, so that they are still free when the node listens there.
+    pub(crate) _reserved_ports: Option<Arc<[ReservedPort; 2]>>,
     /// The defaults that the application's Socket.IO options give.
     pub(crate) adopted: Vec<Flag>,
     /// The application keeps its polling clients from upgrading, for which the node has no key.

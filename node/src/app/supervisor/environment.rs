@@ -16,9 +16,10 @@ use anyhow::{Context as _, anyhow};
 use parking_lot::Mutex;
 use tokio::process::Command;
 
-use super::{directory, facts, own_processes, preload, private_port::PrivatePort};
+use super::{directory, facts, own_processes, preload};
 use crate::{
     config::{AdapterMode, CheckRun, Launch, NodeConfig, Role, SECRET_VARIABLES, read_api_key},
+    net::reserved_port::ReservedPort,
     state::reloads::{Folders, Update},
 };
 
@@ -134,7 +135,7 @@ impl Environment {
         config: &NodeConfig,
         control: &str,
         runner: u16,
-    ) -> anyhow::Result<(Command, Option<PrivatePort>)> {
+    ) -> anyhow::Result<(Command, Option<ReservedPort>)> {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
         let Source { folders: Folders { followed, .. }, mut variables } = self.source.lock().clone();
@@ -164,7 +165,7 @@ impl Environment {
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
         command.envs(self.transfer.iter().map(|name| ("STARLING_RUN_TRANSFER", name)));
         add_settings(&mut command, config, launch);
-        let port = config.workers.serve_http.then(PrivatePort::reserve).transpose().context("no port is free")?;
+        let port = config.workers.serve_http.then(ReservedPort::reserve).transpose().context("no port is free")?;
         if let Some(port) = &port {
             add_ports(&mut command, config, port.address());
         }

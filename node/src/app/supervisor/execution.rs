@@ -30,12 +30,11 @@ use super::{
     output::Output,
     own_processes,
     ports::Ports,
-    private_port::PrivatePort,
     signals::Signals,
     stock, unloaded,
     workers::Workers,
 };
-use crate::{config::NodeConfig, shard::context::Context, state::shutdown::Urgency};
+use crate::{config::NodeConfig, net::reserved_port::ReservedPort, shard::context::Context, state::shutdown::Urgency};
 
 /// How long the workers may take to close. In a reload, HTTP responses have as long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -171,7 +170,7 @@ pub(super) struct Execution<'a> {
     group: Group,
     /// The port to which the node forwards HTTP requests. It stays reserved while the command runs, because an
     /// auto-reloading server closes the port and listens on it again.
-    _private_port: Option<PrivatePort>,
+    _private_port: Option<ReservedPort>,
     output: Output,
     workers: Workers<'a>,
     /// Runs while the execution is watched for its exit. The mutex only makes the execution `Sync`.

@@ -1,8 +1,7 @@
-//! The loopback port that the supervisor assigns to a run of the application's command, and to which the node forwards
-//! HTTP requests.
+//! A free loopback port on which a server will listen later.
 //!
-//! The port is reserved, because the application listens there only after its start, which can take minutes. The kernel
-//! could meanwhile assign it to another socket, which a Python application would mistake for one of its own workers.
+//! The node listens only after it has opened its store, and an application after a start that can take minutes. Without
+//! a reservation, the kernel could meanwhile assign the port to another socket.
 
 use std::{
     io,
@@ -13,24 +12,25 @@ use socket2::Socket;
 
 use crate::platform;
 
-pub(super) struct PrivatePort {
+#[derive(Debug)]
+pub(crate) struct ReservedPort {
     address: SocketAddr,
     /// A socket that holds the port. It is bound but does not listen, so Linux still lets a socket with `SO_REUSEADDR`
     /// listen on the port.
     _reservation: Option<Socket>,
 }
 
-impl PrivatePort {
+impl ReservedPort {
     /// Reserves a loopback port: the kernel assigns it to no other socket until the result is dropped, and only a
     /// server with `SO_REUSEADDR` can listen there. On a system that would refuse such a server too, the port is left
     /// unreserved.
-    pub(super) fn reserve() -> io::Result<PrivatePort> {
+    pub(crate) fn reserve() -> io::Result<ReservedPort> {
         let socket = platform::bound_socket((Ipv4Addr::LOCALHOST, 0).into(), |_| Ok(()))?;
         let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-        Ok(PrivatePort { address, _reservation: TcpListener::bind(address).is_ok().then_some(socket) })
+        Ok(ReservedPort { address, _reservation: TcpListener::bind(address).is_ok().then_some(socket) })
     }
 
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }
