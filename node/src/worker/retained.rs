@@ -48,6 +48,9 @@ impl RetainedNames {
         *file = dir.map(|dir| dir.join(FILE));
         let saved = file.as_ref().and_then(|file| serde_json::from_slice::<Floors>(&fs::read(file).ok()?).ok());
         let saved = saved.unwrap_or_default();
+        for name in config.retain.iter().filter(|name| saved.get(*name) == Some(&INACTIVE)) {
+            tracing::warn!("the earlier values of {name:?} are dropped, because this store may have missed newer ones");
+        }
         let mut floors: Floors = saved.keys().map(|name| (name.clone(), INACTIVE)).collect();
         floors.extend(config.retain.iter().map(|name| (name.clone(), activated(saved.get(name).copied(), now_ms))));
         self.replace(floors, file.as_deref());

@@ -121,6 +121,10 @@ describe("retained events", { concurrency: true }, () => {
     await history(second, "backup", backup);
     assert.deepEqual([await history(second, "erase", "a"), await listed(), await valuesOf(second, "a")], [{ rooms: 1, events: 2 }, ["b 2 score"], []]);
 
+    // The second run did not retain `clock`.
+    const third = await service.restart(second, { flags: RETAIN });
+    assert.deepEqual(third.program.output.match(/the earlier values of \S+ are dropped/g), ['the earlier values of "clock" are dropped']);
+
     const fresh = await service.add({ cwd: freshFolder() });
     await history(fresh, "restore", backup);
     assert.deepEqual((await valuesOf(fresh, "a")).toSorted(), ["2:0", 9]);
