@@ -218,16 +218,22 @@ export class Pasts {
   /** Runs programs at the same time, and describes each wrong history. @param {Program[]} programs @param {Fault} [fault] */
   async run(programs, fault) {
     const [deployment, round] = [this.#deployment, ++this.#rounds];
-    // A link that the previous fault has ended drops volatile events until it has reconnected. These requests wait for
-    // that.
-    for (let slot = 0; slot < INSTANCES; slot++) await deployment.request(slot, "act", { namespace: "/", operations: [] }, []);
+    await this.#awaitLinks();
     const outage = fault && new Outage(deployment, fault, programs.length);
-    const recovered = Promise.resolve(outage?.ended.then(() => deployment.healthy()));
+    const recovered = Promise.resolve(outage?.ended.then(() => deployment.healthy()).then(() => this.#awaitLinks()));
     const runs = programs.map((program, lane) => new Run(deployment, this.#language, lane, round).run(program, outage, recovered));
     const results = await Promise.all(runs).catch((cause) => {
       throw new Error(`With ${JSON.stringify(fault) ?? "no fault"}: ${cause.message}\n${deployment.output.slice(-OUTPUT_CHARS)}`, { cause });
     });
     for (const { pages, whole } of results) this.totals = { programs: this.totals.programs + 1, pages: this.totals.pages + pages, whole: this.totals.whole + whole };
     return results.flatMap(({ problems }, at) => (problems.length > 0 ? [`With ${JSON.stringify(fault) ?? "no fault"}: ${problems.join("; ")}\n${JSON.stringify(programs[at])}`] : []));
+  }
+
+  /**
+   * Waits until each instance's earlier events have reached all others. Until then, a page would receive the events
+   * that a fault has delayed as live ones, as the members do, and a link that has ended would drop volatile events.
+   */
+  async #awaitLinks() {
+    for (let slot = 0; slot < INSTANCES; slot++) await this.#deployment.request(slot, "act", { namespace: "/", operations: [] }, []);
   }
 }
