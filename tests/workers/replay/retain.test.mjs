@@ -74,6 +74,15 @@ describe("retained events", { concurrency: true }, () => {
         assert.deepEqual(other.events.map(([, value]) => value), ["live", "both", "live"]);
       });
 
+      await t.test("a client ends with the newest event, although an older one of another room has waited for a replay", async () => {
+        await writer.do(text("old", "match"));
+        const page = await Page.open(one);
+        await page.do(["join", "match"], ["join", "news"], ["sleep", 100], text("new", "match"), score("1:0", "match"), score("2:0", "news"));
+        await page.until(() => page.events.some(([, value]) => value === "1:0"));
+        await pause(500);
+        assert.deepEqual([page.texts, page.events.at(-1)], [["old", "new"], ["score", "2:0"]]);
+      });
+
       await t.test("a client that a slow handler removes from the room again gets no retained event", async () => {
         await writer.do(score("secret", "closed"), score("public", "open"));
         const page = await Page.open(one);

@@ -51,6 +51,7 @@ use crate::{
         command::{Change, Target},
         link::LinkId,
         packet::Packet,
+        retained,
         rooms::{room_key, room_or_namespace},
     },
 };
@@ -113,9 +114,31 @@ pub(crate) fn hold_back(
         });
         waiting.extend((!keys.is_empty()).then_some((room, keys)));
     }
-    if queue(gateway, &waiting, message, now) {
+    let is_queued = queue(gateway, &waiting, message, now);
+    repeat_retained(gateway, (target, sender), message, skip, now);
+    if is_queued {
         skip.extend(waiting.into_iter().flat_map(|(_, keys)| keys));
     }
+}
+
+/// Queues a copy of a broadcast whose name is in `replay.retain` for each recipient from which another room withholds
+/// an older event of that name. The client would otherwise end with that older event.
+fn repeat_retained(
+    gateway: &mut impl Host,
+    (target, sender): (&Target, LinkId),
+    message: Message<'_>,
+    skip: &[ConnKey],
+    now: Instant,
+) {
+    let Some(name) = retained::index_of(&gateway.env().settings.config.replay, message.frames) else { return };
+    let (waits, own_rooms, mut waiting) = (&gateway.workers().waits, audience(target), Vec::new());
+    for key in gateway.selector().select(target, sender).iter().copied() {
+        let rooms = || waits.withholding(key, name).filter(|room| room.namespace() == &*target.namespace);
+        if rooms().any(|room| !own_rooms.contains(room)) && !skip.contains(&key) {
+            waiting.extend(rooms().map(|room| (room.clone(), vec![key])));
+        }
+    }
+    queue(gateway, &waiting, Message::of(message.frames), now);
 }
 
 /// Queues one connection's copy of a broadcast to the rooms `names`, if earlier events of those rooms are being
@@ -140,7 +163,8 @@ pub(crate) fn hold_back_for(
 fn queue(gateway: &mut impl Host, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) -> bool {
     let is_queued = !waiting.is_empty() && !gateway.workers().waits.is_full();
     if is_queued {
-        gateway.workers_mut().waits.hold_back(waiting, message, now);
+        let name = retained::index_of(&gateway.env().settings.config.replay, message.frames);
+        gateway.workers_mut().waits.hold_back(waiting, message, name, now);
     } else {
         waiting.iter().for_each(|(room, keys)| Replayer::new(gateway, room, now).overflow(keys));
     }

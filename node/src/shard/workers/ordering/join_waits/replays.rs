@@ -16,7 +16,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 
-use super::{JoinWaits, Room, Wait};
+use super::{JoinWaits, Room, Wait, values::Names};
 use crate::{
     config::Replay,
     formats::{conn_key::ConnKey, maps::OwnSet},
@@ -106,6 +106,8 @@ pub(crate) struct PendingReplay {
     /// Whether the client has reconnected. If so, the replay omits the events that its previous recovery token covers.
     is_returning: bool,
     withheld: Vec<Rc<Withheld>>,
+    /// The names in `replay.retain` that an event in `withheld` has.
+    retained: Names,
     /// Events that were sent before the join, but stored only after the socket had received a live event. They are
     /// delivered out of order, once the socket's handlers have finished.
     late: Vec<Withheld>,
@@ -115,7 +117,8 @@ pub(crate) struct PendingReplay {
 impl PendingReplay {
     pub(super) fn new(budget: &Budget) -> PendingReplay {
         let _charge = budget.charge(WAIT_BYTES);
-        PendingReplay { past: Past::Some, is_returning: false, withheld: Vec::new(), late: Vec::new(), _charge }
+        let (withheld, late) = (Vec::new(), Vec::new());
+        PendingReplay { past: Past::Some, is_returning: false, withheld, retained: 0, late, _charge }
     }
 
     pub(crate) fn withheld(&self) -> &[Rc<Withheld>] {
@@ -269,6 +272,7 @@ impl JoinWaits {
     pub(crate) fn open(&mut self, room: &RoomKey, key: ConnKey) -> Vec<Rc<Withheld>> {
         let Some(replay) = self.replay_mut(room, key) else { return Vec::new() };
         replay.past = if replay.withheld.is_empty() { Past::None } else { Past::Overtaken };
+        replay.retained = 0;
         std::mem::take(&mut replay.withheld)
     }
 
@@ -322,17 +326,29 @@ impl JoinWaits {
         now: Instant,
     ) -> Vec<SocketRef> {
         let event = Rc::new(self.keep(id, message, keys.len(), now));
-        self.add(room, keys, &event)
+        self.add(room, keys, &event, 0)
     }
 
     /// Queues a broadcast behind the events that are already withheld from the connections in `waiting`, listed by
-    /// room.
-    pub(crate) fn hold_back(&mut self, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) {
+    /// room. `name` is the index of its event name in `replay.retain`.
+    pub(crate) fn hold_back(
+        &mut self,
+        waiting: &[(RoomKey, Vec<ConnKey>)],
+        message: Message<'_>,
+        name: Option<usize>,
+        now: Instant,
+    ) {
         let event = self.keep(ByteString::new(), message, waiting.iter().map(|(_, keys)| keys.len()).sum(), now);
         let event = Rc::new(Withheld { is_in_several: waiting.len() > 1, ..event });
         for (room, keys) in waiting {
-            self.add(room, keys, &event);
+            self.add(room, keys, &event, name.map_or(0, |name| 1 << name));
         }
+    }
+
+    /// The rooms whose pending replays withhold an event from a connection that has this index in `replay.retain`.
+    pub(crate) fn withholding(&self, key: ConnKey, name: usize) -> impl Iterator<Item = &RoomKey> {
+        let rooms = self.by_connection.get(&key).into_iter().flatten();
+        rooms.filter(move |room| self.replay(room, key).is_some_and(|replay| replay.retained & 1 << name != 0))
     }
 
     /// Whether a live event must still be withheld from a connection. A broadcast to several rooms is sent only after
@@ -343,13 +359,14 @@ impl JoinWaits {
         withheld.any(|other| Rc::ptr_eq(other, event))
     }
 
-    fn add(&mut self, room: &RoomKey, keys: &[ConnKey], event: &Rc<Withheld>) -> Vec<SocketRef> {
+    fn add(&mut self, room: &RoomKey, keys: &[ConnKey], event: &Rc<Withheld>, retained: Names) -> Vec<SocketRef> {
         let mut first = Vec::new();
         let Some(room) = self.rooms.get_mut(room) else { return first };
         for key in keys {
             if let Some(Wait { socket, replay: Some(replay), .. }) = room.waits.get_mut(key) {
                 first.extend(socket.as_ref().filter(|_| replay.withheld.is_empty()).cloned());
                 replay.withheld.push(event.clone());
+                replay.retained |= retained;
             }
         }
         first
