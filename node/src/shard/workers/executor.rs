@@ -27,6 +27,7 @@ use super::{
         closing::{self, close},
         identity, late_removals,
         membership::Membership,
+        replay_queue,
         replayer::{self, Replayer},
         retainer,
         tracker::Tracker,
@@ -91,7 +92,7 @@ impl<G: Host> Executor<'_, G> {
         let socket_in = |namespace: &str| self.gateway.clients().socket_in(key, namespace);
         match action {
             Action::Write { volatile, packet, rooms } => {
-                if rooms.is_empty() || !replayer::hold_back_for(self.gateway, key, &rooms, &packet, self.now) {
+                if rooms.is_empty() || !replay_queue::hold_back_for(self.gateway, key, &rooms, &packet, self.now) {
                     self.write(key, &packet, volatile);
                 }
             }
@@ -234,7 +235,7 @@ impl<G: Host> Executor<'_, G> {
             let waiting = Replayer::new(self.gateway, room, self.now).withhold(id.into(), message, selects);
             skip.extend(waiting);
         } else {
-            replayer::hold_back(self.gateway, (target, link), message, &mut skip, self.now);
+            replay_queue::hold_back(self.gateway, (target, link), message, &mut skip, self.now);
         }
         self.gateway.delivery().broadcast(target, link, message, &skip);
     }

@@ -13,6 +13,7 @@
 //! | `continuity` | Closes the connections that may have missed events |
 //! | `closing` | Ends a connection |
 //! | `cancellation` | Ends a socket's recovery |
+//! | `replay_queue` | Keeps broadcasts from overtaking the events that wait for a replay |
 //! | `replayer` | Sends a new member the old events of `replay.events` |
 //! | `retainer` | Sends a new member the newest events of `replay.retain` |
 //! | `tracker` | Keeps the session of a connected socket up to date |
@@ -26,6 +27,7 @@ pub(crate) mod continuity;
 pub(super) mod identity;
 pub(super) mod late_removals;
 pub(crate) mod membership;
+pub(super) mod replay_queue;
 pub(super) mod replayer;
 pub(crate) mod retainer;
 pub(crate) mod tracker;
