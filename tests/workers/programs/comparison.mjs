@@ -18,6 +18,9 @@ const show = (value) => inspect(value, { depth: null, breakLength: Infinity, com
 const listing = ({ users, steps }) =>
   [...users.map((user, n) => `user ${n}: ${JSON.stringify(user)}`), ...steps.map((step, n) => `step ${n + 1}: ${JSON.stringify({ ...step, outage: undefined })}`)].join("\n");
 
+/** The last warnings and errors in the output of a deployment. @param {Deployment} deployment */
+const warningsOf = ({ output }) => output.split("\n").filter((line) => / WARN | ERROR |Warning|Error|Cannot/.test(line)).slice(-5);
+
 /** Describes the first observation that differs from that on stock servers. @param {any[]} stock @param {any[]} actual @param {string} mode */
 function differenceOf(stock, actual, mode) {
   const step = stock.findIndex((expected, n) => !isDeepStrictEqual(expected, actual[n]));
@@ -60,8 +63,7 @@ export class Comparison {
   async observe(mode, program, lane = 0) {
     const deployment = this.#deployments.find((each) => each.name === mode);
     return new Session(deployment, lane).run(program).catch((cause) => {
-      const problems = deployment.output.split("\n").filter((line) => / WARN | ERROR |Warning|Error|Cannot/.test(line));
-      throw new Error([listing(program), `In the mode ${mode}: ${cause.message}`, ...problems.slice(-5)].join("\n"), { cause });
+      throw new Error([listing(program), `In the mode ${mode}: ${cause.message}`, ...warningsOf(deployment)].join("\n"), { cause });
     });
   }
 
@@ -144,7 +146,7 @@ export class Comparison {
       try {
         const difference = await this.compare(program, lane);
         if (!difference) return true;
-        report = `${listing(program)}\n${difference}`;
+        report = [listing(program), difference, ...this.#deployments.flatMap(warningsOf)].join("\n");
         deadline = Math.min(deadline, performance.now() + SHRINK_MS);
       } catch (error) {
         // The program's users are still connected, so no other program can run.
