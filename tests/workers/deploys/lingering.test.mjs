@@ -87,6 +87,8 @@ describe("lingering", { concurrency: 3 }, () => {
     assert.deepEqual(await each(fresh, "version"), [2, 2, 2, 2, 2, 2, 2]);
     assert.deepEqual([await app.page("/version"), await app.page("/version")], ["200 2", "200 2"]);
 
+    // The supervisor counts the clients only periodically.
+    await app.until(async () => (await lingering(app))[0].clients === 6);
     const status = await app.command(["status", ...app.admin]);
     assert.equal(status.code, 0, status.output);
     assert.match(status.output, /lingering.*6 client\(s\) and 6 key\(s\)/s);
