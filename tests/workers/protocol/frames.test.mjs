@@ -344,3 +344,24 @@ for (const [title, change, lost] of [
     assert.deepEqual(warnings.map(({ message }) => /^socket\.(\w+) does not move/.exec(message)[1]), lost ? [lost] : []);
   });
 }
+
+test("a change inside a socket's property is saved before a reply, so that its client reconnects after a crash", async (t) => {
+  const { io, node } = await start(t, { resume: true });
+  io.use((socket, proceed) => proceed(void (socket.session = {})));
+  const socket = await node.connect(1, "ann");
+  await node.got("save");
+  node.frames.length = 0;
+  socket.session.signedIn = true;
+  socket.emit("welcome");
+  await node.barrier();
+  assert.match(node.find("save"), /"changed":\{"session"/);
+  node.frames.length = 0;
+  // The periodic check finds a later change.
+  socket.session.role = "admin";
+  const saved = (await node.got("save")).slice("save ".length);
+  node.send("open", 2, { resumed: true });
+  await node.got("accept 2");
+  node.send("restore", 2, "/", "ann", 0, Buffer.from(saved), "0");
+  await node.got("close 2");
+  assert.equal(node.find("resumed 2"), undefined);
+});

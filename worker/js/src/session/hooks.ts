@@ -16,6 +16,8 @@ import { performance } from "../timers.js";
 
 /** For a socket that is resumable or recoverable. */
 export interface SessionHooks {
+  /** Called before the socket sends an ack or an event to its client. */
+  reply(socket: Socket): void;
   /** Runs `socket.emit`, which `proceed` calls. */
   emit(socket: Socket, args: [string, ...unknown[]], proceed: () => boolean): boolean;
   /** Runs the `disconnect` handlers and the clean-up, which `proceed` calls. */
@@ -32,7 +34,7 @@ export function hookSockets(hooks?: SessionHooks): (socket: Socket) => void {
     if (!prototype) {
       const base = Object.getPrototypeOf(socket) as Socket;
       prototype = Object.create(base) as Socket;
-      addTracking(prototype, base);
+      addTracking(prototype, base, hooks);
       markSenders(prototype, base);
       if (hooks) addLifecycle(prototype, base, hooks);
     }
@@ -43,6 +45,7 @@ export function hookSockets(hooks?: SessionHooks): (socket: Socket) => void {
 function addLifecycle(prototype: Socket, base: Socket, hooks: SessionHooks): void {
   const stock = new StockSteps(base);
   prototype.emit = function (...args: [string, ...unknown[]]) {
+    hooks.reply(this);
     return hooks.emit(this, args, () => base.emit.apply(this, args));
   };
   overrideSteps(prototype, {
@@ -52,7 +55,7 @@ function addLifecycle(prototype: Socket, base: Socket, hooks: SessionHooks): voi
   });
 }
 
-function addTracking(prototype: Socket, base: Socket): void {
+function addTracking(prototype: Socket, base: Socket, hooks: SessionHooks | undefined): void {
   const stock = new StockSteps(base);
   prototype.on = function (event: string, listener: (...args: never[]) => void) {
     const result = base.on.call(this, event, listener as () => void);
@@ -72,6 +75,7 @@ function addTracking(prototype: Socket, base: Socket): void {
       return (...args) => {
         work.end(group);
         group = undefined;
+        hooks?.reply(this);
         send(...args);
       };
     },

@@ -4,7 +4,7 @@
 // that they set, such as a timer, may differ on that worker. A value that other code has set or changed must be equal.
 
 import { hash } from "node:crypto";
-import { inspect, type InspectOptions } from "node:util";
+import { inspect, type InspectOptions, types } from "node:util";
 import type { Socket } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
 import { LATE_PROPERTIES } from "../hosts/socket_io.js";
@@ -22,8 +22,10 @@ export type SavedProperties = Pick<State, "properties" | "changed">;
 interface Entry {
   /** A digest of each property's value, as it was right after the `connection` event. */
   readonly first: ReadonlyMap<string, string>;
-  /** The properties' values when the state was last saved. */
-  saved: ReadonlyMap<string, unknown>;
+  /** The result of `snapshotOf` when the state was last saved. */
+  readonly saved: readonly unknown[];
+  /** Whether that state lists a changed property. */
+  readonly hasChange?: boolean;
 }
 
 export class Properties {
@@ -49,28 +51,33 @@ export class Properties {
    * that had changed on the socket's previous worker still counts as changed.
    */
   connected(socket: Socket, { changed = {} }: SavedProperties = {}): void {
-    const saved = this.#added(socket);
-    const first = [...saved].flatMap(([name, value]) => (Object.hasOwn(changed, name) ? [] : [[name, digestOf(value)] as const]));
-    if (saved.size > 0) this.#entries.set(socket, { first: new Map(first), saved });
+    const added = this.#added(socket);
+    const first = [...added].flatMap(([name, value]) => (Object.hasOwn(changed, name) ? [] : [[name, digestOf(value)] as const]));
+    if (added.size > 0) this.#entries.set(socket, { first: new Map(first), saved: snapshotOf(added) });
   }
 
   /** Returns the properties' names, and the digests of the changed ones, for the socket's saved state. */
   describe(socket: Socket): SavedProperties {
-    const [saved, first = new Map<string, string>()] = [this.#added(socket), this.#entries.get(socket)?.first];
-    if (saved.size === 0) return {};
-    this.#entries.set(socket, { first, saved });
-    const digests = [...saved].map(([name, value]) => [name, digestOf(value)] as const);
+    const [added, first = new Map<string, string>()] = [this.#added(socket), this.#entries.get(socket)?.first];
+    if (added.size === 0) return {};
+    const digests = [...added].map(([name, value]) => [name, digestOf(value)] as const);
     const changed = digests.filter(([name, digest]) => first.get(name) !== digest);
-    return { properties: [...saved.keys()], changed: changed.length > 0 ? Object.fromEntries(changed) : undefined };
+    this.#entries.set(socket, { first, saved: snapshotOf(added), hasChange: changed.length > 0 });
+    return { properties: [...added.keys()], changed: changed.length > 0 ? Object.fromEntries(changed) : undefined };
   }
 
   /**
-   * Whether the application has assigned a property of the socket since the last `describe`. Changes inside a
-   * property's value are ignored, because they cost more to find.
+   * Whether the application has assigned a property of the socket, or a field of a plain object there, since the last
+   * `describe`. Other changes are ignored, because they cost more to find.
    */
   hasAssignment(socket: Socket): boolean {
-    const saved = this.#entries.get(socket)?.saved;
-    return [...this.#added(socket)].some(([name, value]) => !saved?.has(name) || !Object.is(saved.get(name), value));
+    const [now, saved = []] = [snapshotOf(this.#added(socket)), this.#entries.get(socket)?.saved];
+    return now.length > 0 && (now.length !== saved.length || now.some((value, at) => !Object.is(value, saved[at])));
+  }
+
+  /** As `hasAssignment`, but false if the last `describe` has already listed a changed property. */
+  hasFirstAssignment(socket: Socket): boolean {
+    return !this.#entries.get(socket)?.hasChange && this.hasAssignment(socket);
   }
 
   /** Whether a resumed socket has the properties that it had on the previous worker. Warns once for each lost name. */
@@ -95,6 +102,18 @@ export class Properties {
     const remedy = "keep it in socket.data, or set it again in middleware or on connection";
     this.#report(new StarlingError("data_not_saved", `socket.${name} does not move, so its clients reconnect: ${remedy}`));
   }
+}
+
+/** The names and values of properties, each followed by the values of its fields if it is a plain object. */
+function snapshotOf(properties: ReadonlyMap<string, unknown>): unknown[] {
+  return [...properties].flatMap(([name, value]) => [name, value, ...fieldsOf(value)]);
+}
+
+/** Runs none of the application's getters or proxies. */
+function fieldsOf(value: unknown): unknown[] {
+  if (typeof value !== "object" || value === null || types.isProxy(value)) return [];
+  if ((Object.getPrototypeOf(value) ?? Object.prototype) !== Object.prototype) return [];
+  return Object.keys(value).map((name): unknown => Object.getOwnPropertyDescriptor(value, name)?.value);
 }
 
 function digestOf(value: unknown): string {

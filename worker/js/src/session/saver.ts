@@ -90,6 +90,14 @@ export class Saver {
     if (connectionOf(socket).work.has(RECENT_HANDLERS)) this.saveAfterHandlers(socket);
   }
 
+  /**
+   * Saves the first change of a socket's properties before an ack or an event goes to its client. After a crash, the
+   * client would otherwise stay connected to a socket that lacks its confirmed sign-in.
+   */
+  saveBeforeReply(socket: Socket): void {
+    if (this.#properties?.hasFirstAssignment(socket)) this.saveChange(socket);
+  }
+
   /** Notes a change of the state outside `socket.data`. */
   touch(socket: Socket): void {
     const saved = this.#saved.get(socket);

@@ -92,7 +92,7 @@ export class Sessions {
     this.held = new HeldSessions(options.cluster, (socket) => this.saver.saveAfterEmit(socket));
     this.#properties = options.resume ? new Properties(options.report) : undefined;
     this.saver = new Saver(this.held, this.#identities, this.#properties, options.report);
-    this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close });
+    this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close, reply: (it) => this.saver.saveBeforeReply(it) });
   }
 
   /** Whether the nodes store the sessions of new sockets for connection state recovery. */
