@@ -7,6 +7,7 @@
 //! - A join's stored events are sent only after the handlers that were running at the join have finished.
 //! - A join leaves the table once it awaits neither a replay nor retained events.
 
+mod budget;
 pub(crate) mod replays;
 pub(crate) mod values;
 
@@ -15,7 +16,8 @@ use std::time::{Duration, Instant};
 use mesh::room::RoomKey;
 
 use self::{
-    replays::{Budget, PendingReplay, RoomReplays},
+    budget::Budget,
+    replays::{PendingReplay, RoomReplays},
     values::{Found, Names, RoomValues, ValueCounts},
 };
 use crate::{

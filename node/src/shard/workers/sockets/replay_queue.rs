@@ -11,8 +11,12 @@ use super::replayer::Replayer;
 use crate::{
     formats::conn_key::ConnKey,
     shard::workers::{
-        delivery::{Message, selection::audience},
+        delivery::{
+            Message,
+            selection::{Keys, audience},
+        },
         host::Host,
+        ordering::join_waits::JoinWaits,
     },
     worker::{command::Target, link::LinkId, packet::Packet, retained, rooms::room_or_namespace},
 };
@@ -31,6 +35,7 @@ pub(crate) fn hold_back(
     if gateway.workers().waits.is_empty() {
         return;
     }
+    let name = retained::index_of(&gateway.env().settings.config.replay, message.frames);
     let (mut recipients, mut waiting) = (None, Vec::new());
     for room in audience(target) {
         let mut keys = Vec::from_iter(gateway.workers().waits.held_back(&room));
@@ -40,31 +45,35 @@ pub(crate) fn hold_back(
         });
         waiting.extend((!keys.is_empty()).then_some((room, keys)));
     }
-    let is_queued = queue(gateway, &waiting, message, now);
-    repeat_retained(gateway, (target, sender), message, skip, now);
+    let is_queued = queue(gateway, &waiting, message, name, now);
+    if let Some(index) = name {
+        let recipients = recipients.unwrap_or_else(|| gateway.selector().select(target, sender));
+        // Repeat this event after an older one of its name, because the client would otherwise end with the older.
+        let repeats = withheld_elsewhere(&gateway.workers().waits, target, index, &recipients, skip);
+        queue(gateway, &repeats, Message::of(message.frames), name, now);
+    }
     if is_queued {
         skip.extend(waiting.into_iter().flat_map(|(_, keys)| keys));
     }
 }
 
-/// Queues a copy of a broadcast whose name is in `replay.retain` for each recipient from which another room withholds
-/// an older event of that name. The client would otherwise end with that older event.
-fn repeat_retained(
-    gateway: &mut impl Host,
-    (target, sender): (&Target, LinkId),
-    message: Message<'_>,
+/// Finds the recipients from which a room outside `target` withholds an event that has the index `name` in
+/// `replay.retain`. Lists each of them under every room that withholds such an event from it.
+fn withheld_elsewhere(
+    waits: &JoinWaits,
+    target: &Target,
+    name: usize,
+    recipients: &Keys,
     skip: &[ConnKey],
-    now: Instant,
-) {
-    let Some(name) = retained::index_of(&gateway.env().settings.config.replay, message.frames) else { return };
-    let (waits, own_rooms, mut waiting) = (&gateway.workers().waits, audience(target), Vec::new());
-    for key in gateway.selector().select(target, sender).iter().copied() {
+) -> Vec<(RoomKey, Vec<ConnKey>)> {
+    let (own_rooms, mut waiting) = (audience(target), Vec::new());
+    for &key in recipients {
         let rooms = || waits.withholding(key, name).filter(|room| room.namespace() == &*target.namespace);
         if rooms().any(|room| !own_rooms.contains(room)) && !skip.contains(&key) {
             waiting.extend(rooms().map(|room| (room.clone(), vec![key])));
         }
     }
-    queue(gateway, &waiting, Message::of(message.frames), now);
+    waiting
 }
 
 /// Queues one connection's copy of a broadcast to the rooms `names`, if earlier events of those rooms are being
@@ -81,15 +90,24 @@ pub(crate) fn hold_back_for(
         names.iter().map(|name| room_or_namespace(packet.namespace(), Some(&**name).filter(|it| !it.is_empty())));
     let rooms = rooms.filter(|room| waits.joined(room, key).is_some_and(|(_, wait)| !wait.withheld().is_empty()));
     let waiting = Vec::from_iter(rooms.map(|room| (room, vec![key])));
-    queue(gateway, &waiting, Message::of(packet.frames()), now)
+    if waiting.is_empty() {
+        return false;
+    }
+    let name = retained::index_of(&gateway.env().settings.config.replay, packet.frames());
+    queue(gateway, &waiting, Message::of(packet.frames()), name, now)
 }
 
 /// Queues a broadcast behind the pending replays of the connections in `waiting`, and returns whether it did. If there
-/// is no memory for the broadcast, cancels those replays instead.
-fn queue(gateway: &mut impl Host, waiting: &[(RoomKey, Vec<ConnKey>)], message: Message<'_>, now: Instant) -> bool {
+/// is no memory for the broadcast, cancels those replays instead. `name` is its index in `replay.retain`.
+fn queue(
+    gateway: &mut impl Host,
+    waiting: &[(RoomKey, Vec<ConnKey>)],
+    message: Message<'_>,
+    name: Option<usize>,
+    now: Instant,
+) -> bool {
     let is_queued = !waiting.is_empty() && !gateway.workers().waits.is_full();
     if is_queued {
-        let name = retained::index_of(&gateway.env().settings.config.replay, message.frames);
         gateway.workers_mut().waits.hold_back(waiting, message, name, now);
     } else {
         waiting.iter().for_each(|(room, keys)| Replayer::new(gateway, room, now).overflow(keys));

@@ -6,7 +6,6 @@
 //! - Nothing is withheld from a socket that is known to have nothing to replay.
 
 use std::{
-    cell::Cell,
     collections::BTreeSet,
     rc::Rc,
     time::{Duration, Instant},
@@ -16,7 +15,11 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 
-use super::{JoinWaits, Room, Wait, values::Names};
+use super::{
+    JoinWaits, Room, Wait,
+    budget::{Budget, Charge},
+    values::Names,
+};
 use crate::{
     config::Replay,
     formats::{conn_key::ConnKey, maps::OwnSet},
@@ -30,37 +33,8 @@ const WITHHELD_MAX: Duration = Duration::from_secs(3);
 /// After a join, a worker's events to the room wait at most this long for the history read that shows whether the new
 /// member has anything to replay.
 const PROBE_MAX: Duration = Duration::from_millis(250);
-/// The most memory that a shard may use for joins that await stored events, and for the events kept for them.
-const BYTES_MAX: usize = 64 << 20;
-/// The bytes that one pending replay counts towards `BYTES_MAX`, for its state, its table entries and its history read.
+/// The bytes that one pending replay counts towards the [`Budget`], for its state, its table entries and its read.
 const WAIT_BYTES: usize = 1 << 10;
-
-/// Counts the bytes that a shard uses for joins that await stored events, and for the events kept for them.
-#[derive(Default)]
-pub(super) struct Budget(Rc<Cell<usize>>);
-
-impl Budget {
-    fn used(&self) -> usize {
-        self.0.get()
-    }
-
-    pub(super) fn charge(&self, bytes: usize) -> Charge {
-        self.0.set(self.used() + bytes);
-        Charge { total: self.0.clone(), bytes }
-    }
-}
-
-/// Bytes that count towards `BYTES_MAX` until this is dropped.
-pub(super) struct Charge {
-    total: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.total.set(self.total.get() - self.bytes);
-    }
-}
 
 /// A live event that is withheld from new members until their replay has been sent. All of them share one copy.
 pub(crate) struct Withheld {
@@ -203,7 +177,7 @@ impl RoomReplays {
 
 impl JoinWaits {
     pub(crate) fn is_full(&self) -> bool {
-        self.budget.used() > BYTES_MAX
+        self.budget.is_full()
     }
 
     pub(crate) fn has_replays(&self, room: &RoomKey) -> bool {
@@ -417,8 +391,8 @@ impl JoinWaits {
         self.get_mut(room, key)?.replay.as_mut()
     }
 
-    /// Creates a withheld event, and counts its memory towards `BYTES_MAX`. `waits` is the number of pending replays
-    /// that will share it.
+    /// Creates a withheld event, and counts its memory towards the [`Budget`]. `waits` is the number of pending
+    /// replays that will share it.
     fn keep(&self, id: ByteString, message: Message<'_>, waits: usize, now: Instant) -> Withheld {
         let Message { frames, volatile, stored, source } = message;
         let _charge = self.budget.charge(size_of::<Withheld>() + frames.len() + waits * size_of::<Rc<Withheld>>());

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::room::RoomKey;
 
-use super::{JoinWaits, Wait, replays::Charge};
+use super::{JoinWaits, Wait, budget::Charge};
 use crate::{config::Replay, formats::conn_key::ConnKey, metrics::ReplayResult, shard::socket_ref::SocketRef};
 
 /// The delay before a retained event is read again, after a read that failed or may have been outdated.
