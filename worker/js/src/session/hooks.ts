@@ -16,8 +16,8 @@ import { performance } from "../timers.js";
 
 /** For a socket that is resumable or recoverable. */
 export interface SessionHooks {
-  /** Called before the socket sends an ack or an event to its client. */
-  reply(socket: Socket): void;
+  /** Called before the socket sends an ack to its client. */
+  ack(socket: Socket): void;
   /** Runs `socket.emit`, which `proceed` calls. */
   emit(socket: Socket, args: [string, ...unknown[]], proceed: () => boolean): boolean;
   /** Runs the `disconnect` handlers and the clean-up, which `proceed` calls. */
@@ -45,7 +45,6 @@ export function hookSockets(hooks?: SessionHooks): (socket: Socket) => void {
 function addLifecycle(prototype: Socket, base: Socket, hooks: SessionHooks): void {
   const stock = new StockSteps(base);
   prototype.emit = function (...args: [string, ...unknown[]]) {
-    hooks.reply(this);
     return hooks.emit(this, args, () => base.emit.apply(this, args));
   };
   overrideSteps(prototype, {
@@ -75,7 +74,7 @@ function addTracking(prototype: Socket, base: Socket, hooks: SessionHooks | unde
       return (...args) => {
         work.end(group);
         group = undefined;
-        hooks?.reply(this);
+        hooks?.ack(this);
         send(...args);
       };
     },

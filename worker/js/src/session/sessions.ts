@@ -92,7 +92,7 @@ export class Sessions {
     this.held = new HeldSessions(options.cluster, (socket) => this.saver.saveAfterEmit(socket));
     this.#properties = options.resume ? new Properties(options.report) : undefined;
     this.saver = new Saver(this.held, this.#identities, this.#properties, options.report);
-    this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close, reply: (it) => this.saver.saveBeforeReply(it) });
+    this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close, ack: (it) => this.saver.saveBeforeReply(it) });
   }
 
   /** Whether the nodes store the sessions of new sockets for connection state recovery. */
@@ -323,6 +323,7 @@ export class Sessions {
   };
 
   readonly #emit = (socket: Socket, args: [string, ...unknown[]], proceed: () => boolean): boolean => {
+    this.saver.saveBeforeReply(socket);
     // A handler that outlasts the move still reaches the client.
     if (connectionOf(socket).released && typeof args.at(-1) !== "function")
       return socket.nsp.to(socket.id).emit(...args);
