@@ -30,6 +30,22 @@ function differenceOf(stock, actual, mode) {
   return differing.map(([name, of]) => `After step ${step}, ${name}:\n  stock: ${show(of(stock[step]))}\n  ${mode}: ${show(of(actual[step]))}`).join("\n");
 }
 
+/**
+ * Whether a step cannot run in the mode `routed`, in which users connect to other instances than that of their process.
+ *
+ * - After `replace`, the process would get other routing keys.
+ * - In a `cross`, the blocked process would also delay users who are connected to other instances.
+ * - Python's `disconnect` runs the handler at once. In a `chain`, that can read a socket's rooms before the socket's node
+ *   has reported another process's change of them. The manual lists this difference.
+ * @param {import("./generate.mjs").Step} step
+ */
+function needsOwnNode({ step, turns }) {
+  if (step !== "chain") return step === "replace" || step === "cross";
+  const turnsWith = (/** @type {RegExp} */ name) => turns.map(({ operations }) => operations.some(({ op }) => name.test(op)));
+  const change = turnsWith(/^(enter|leave|close)_room$/).indexOf(true);
+  return change >= 0 && turnsWith(/^disconnect$/).includes(true, change + 1);
+}
+
 export class Comparison {
   #language;
   #deployments;
@@ -69,10 +85,7 @@ export class Comparison {
 
   /** Returns the description of a difference, or an empty string. @param {Program} program @param {number} [lane] */
   async compare(program, lane) {
-    // Skip the mode `routed` for these steps: a replaced process would get other routing keys, and a blocked process
-    // would also delay users who are connected to other instances.
-    const needsOwnNode = program.steps.some(({ step }) => step === "replace" || step === "cross");
-    const modes = this.#deployments.map(({ name }) => name).filter((name) => name !== "routed" || !needsOwnNode);
+    const modes = this.#deployments.map(({ name }) => name).filter((name) => name !== "routed" || !program.steps.some(needsOwnNode));
     const [stock, ...others] = await Promise.all(modes.map((mode) => this.observe(mode, program, lane)));
     this.#count(program, stock);
     return others.flatMap((actual, n) => differenceOf(stock, actual, modes[n + 1]) ?? []).join("\n");
