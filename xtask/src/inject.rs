@@ -26,7 +26,7 @@ pub(crate) struct Selection {
     /// Only bugs whose name contains this.
     #[arg(long, default_value = "")]
     only: String,
-    /// Only bugs whose patch, or a file that it modifies, has changed since the latest release.
+    /// Only bugs whose patch has changed since the latest release, as it must when the lines around the bug change.
     #[arg(long)]
     changed: bool,
 }
@@ -105,9 +105,8 @@ fn read(folder: &str, Selection { only, changed }: &Selection) -> Result<Vec<Bug
     let (mut bugs, changed) = (Vec::new(), changed.then(released::changed_files).transpose()?);
     for patch in run::list(&run::root().join(folder))? {
         let Some(name) = patch.file_name().and_then(|name| name.to_str()?.strip_suffix(".patch")) else { continue };
-        let text = fs::read_to_string(&patch)?;
-        let mut files = modified_files(&text).map(|file| run::root().join(file)).chain([patch.clone()]);
-        if name.contains(only) && changed.as_ref().is_none_or(|changed| files.any(|file| changed.contains(&file))) {
+        if name.contains(only) && changed.as_ref().is_none_or(|changed| changed.contains(&patch)) {
+            let text = fs::read_to_string(&patch)?;
             let run = text.lines().find_map(|line| line.strip_prefix("run: "));
             let run = run.with_context(|| format!("{name}.patch has no `run:` line"))?.to_owned();
             bugs.push(Bug { name: name.to_owned(), patch: patch.clone(), run });
@@ -115,10 +114,6 @@ fn read(folder: &str, Selection { only, changed }: &Selection) -> Result<Vec<Bug
     }
     bugs.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(bugs)
-}
-
-fn modified_files(patch: &str) -> impl Iterator<Item = &Path> {
-    patch.lines().filter_map(|line| line.strip_prefix("+++ b/")?.split('\t').next()).map(Path::new)
 }
 
 impl TreeCopy {
@@ -222,10 +217,6 @@ mod tests {
             for Bug { name, patch, run } in bugs {
                 if let Err(error) = apply(&run::root(), &patch, &["--dry-run"]) {
                     problems.push(format!("{folder}/{name}.patch does not apply: {error:#}"));
-                }
-                let text = fs::read_to_string(&patch).unwrap();
-                if !modified_files(&text).any(|file| run::root().join(file).is_file()) {
-                    problems.push(format!("{folder}/{name}.patch has no line `+++ b/FILE`, by which it is selected"));
                 }
                 if !is_defined(package, &run) {
                     problems.push(format!("{folder}/{name}.patch names an unknown test or scenario: {run}"));
