@@ -23,6 +23,11 @@ const cwd = fileURLToPath(new URL(".", import.meta.url));
  * missing earlier event.
  */
 const STALL_MS = { pause: 400, loss: 150 };
+/**
+ * The least time between two packet losses of one instance. Its node waits for missing earlier events for 250 ms in
+ * total, and regains that budget in this time. More frequent losses would suspend causal order, as the manual states.
+ */
+const LOSS_INTERVAL_MS = 2500;
 const NAMESPACES = Array.from({ length: OUTAGE_LANES }, (_, lane) => [namespaceIn(lane, "/"), namespaceIn(lane, "/other")]).join();
 /** The environment variables of the modes that are variants of the mode `mesh`. */
 const VARIANTS = { routed: { STARLING_WORKERS__ROUTE_BY: "query:key" }, tcp: { STARLING_WORKERS__LINKS: "tcp" } };
@@ -46,6 +51,8 @@ export class Deployment {
   #slots = [];
   #departures = new EventEmitter();
   #barriers = 0;
+  /** @type {Map<object, Promise<void>>} for each machine, resolves when it may lose packets again */
+  #intervals = new Map();
   /**
    * In the mode `routed`, for each instance, a `workers.route_by` key that routes a client to its process.
    * @type {string[]}
@@ -194,6 +201,10 @@ export class Deployment {
    * @param {import("../../support/machines.mjs").Machine} machine @param {"pause" | "loss"} fault
    */
   async #stall(machine, fault) {
+    if (fault === "loss") {
+      await this.#intervals.get(machine);
+      this.#intervals.set(machine, sleep(STALL_MS.loss + LOSS_INTERVAL_MS));
+    }
     await (fault === "pause" ? machine.signal("STOP") : machine.block(this.mode === "mesh" ? "udp" : "tcp"));
     let ended;
     const end = () => (ended ??= fault === "pause" ? machine.signal("CONT") : machine.unblock());
