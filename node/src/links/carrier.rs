@@ -162,15 +162,15 @@ impl Carrier {
         self.stamper.stamp_all(self.context.workers.causes(), &mut self.shared);
     }
 
-    /// Sends the worker's causal dependencies ahead of frames that go to a single peer. Only `HELLO` and `RELAY` frames
-    /// need that.
+    /// Sends the worker's causal dependencies ahead of frames that go to a single peer. Control frames such as `CREDIT`
+    /// have none, so they never pause a link.
     fn stamp_before(&mut self, link: u32, frames: &[u8]) {
         if envelope::is_hello(frames) {
             // `HELLO` starts a new link. Send the pending causal dependencies before it, so that only the older links
             // get them: they list operations that the new link's node may never receive.
             self.stamp_all();
-        } else if let Some(outlet) = self.outlets.get(&link).filter(|_| envelope::is_relay(frames)) {
-            let stamp = Bytes::from(self.stamper.stamp_one(self.context.workers.causes()));
+        } else if let Some(outlet) = self.outlets.get(&link).filter(|_| envelope::has_visible_effect(frames)) {
+            let stamp = Bytes::from(self.stamper.stamp_one(link, self.context.workers.causes()));
             outlet.with_outbox(|outbox| outbox.push(stamp, false));
         }
     }

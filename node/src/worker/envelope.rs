@@ -10,7 +10,13 @@ const WITH_CARRIER: u8 = 2;
 const PING: u8 = 17;
 const INTEREST: u8 = 32;
 const HELLO: u8 = 65;
+const WRITE: u8 = 68;
+const ADMIT: u8 = 69;
+const JOIN: u8 = 70;
+const LEAVE: u8 = 71;
+const CLOSE: u8 = 72;
 const RELAY: u8 = 81;
+const EMIT: u8 = 92;
 
 /// A worker's frame about its carried links. The worker chooses their numbers.
 #[derive(Debug)]
@@ -62,9 +68,16 @@ pub(crate) fn is_hello(frames: &[u8]) -> bool {
     frames.get(4) == Some(&HELLO)
 }
 
-/// Whether the first of these encoded frames is `RELAY`, a message for another worker.
-pub(crate) fn is_relay(frames: &[u8]) -> bool {
-    frames.get(4) == Some(&RELAY)
+/// Whether one of these encoded frames must keep causal order, because it is a message for another worker or changes
+/// what a client receives.
+pub(crate) fn has_visible_effect(mut frames: &[u8]) -> bool {
+    while let Some((length, rest)) = frames.split_first_chunk() {
+        if matches!(rest.first(), Some(&(WRITE | ADMIT | JOIN | LEAVE | CLOSE | RELAY | EMIT))) {
+            return true;
+        }
+        frames = rest.get(u32::from_be_bytes(*length) as usize..).unwrap_or_default();
+    }
+    false
 }
 
 /// Why a carried link has ended.

@@ -34,6 +34,15 @@ function chain(join, leave) {
 }
 
 /**
+ * A program in which a job sends an event to room "a", and the process of user 1 then calls `effect`. With `route_by`,
+ * that user's connection is on another instance than its process, and that instance is paused.
+ */
+function effectOnRoutedUser(effect) {
+  const turns = [["act", emit("b")], ["job", emit("a")], ["act", effect], ["act", emit()]].map(([by, call]) => ({ by, operations: [call] }));
+  return { users: [at(2), at(0, "a"), at(1), at(2)], steps: [{ step: "chain", instance: 1, fault: "pause", turns }] };
+}
+
+/**
  * A program in which a call changes the rooms of users that the previous call has disconnected. The users may be on any
  * shard.
  */
@@ -72,6 +81,7 @@ const REGRESSIONS = {
       { op: "socketsJoin", to: [id(0)], rooms: ["b"] },
       { op: "socketsLeave", to: [id(0)], rooms: ["b"] },
     ),
+    "an event for one routed user follows its cause": effectOnRoutedUser(emit(id(1))),
     "an operation for an offline user passes over the rooms with the text of undefined and null": {
       users: [0, 1].map((instance) => at(instance, "undefined", "null", "\0null")),
       steps: [
@@ -115,6 +125,8 @@ const REGRESSIONS = {
       [0, 3].map((user) => ({ op: "enter_room", sid: id(user), room: "c" })),
     ),
     "a stalled instance applies causes before their effects": chain({ op: "enter_room", sid: id(0), room: "b" }, { op: "leave_room", sid: id(0), room: "b" }),
+    "an event for one routed user follows its cause": effectOnRoutedUser(emit(id(1))),
+    "a routed user leaves a room after the event that has caused that": effectOnRoutedUser({ op: "leave_room", sid: id(1), room: "a" }),
     "a string is not the room of a number": {
       users: [at(0, 7), at(0, "python:7"), at(1, 7), at(1)],
       steps: [act({ op: "enter_room", sid: id(3), room: "python:7" }), ...toEach(7, "python:7")],

@@ -253,3 +253,26 @@ fn a_message_for_another_worker_waits_for_its_causal_dependencies() {
     scene.links.send(CARRIED, &Frame::new(frames::RELAY).str("worker02").bytes(b"message"));
     assert_eq!(scene.waits(), 1);
 }
+
+#[test]
+fn a_frame_that_changes_what_one_client_receives_waits_for_its_causal_dependencies() {
+    let for_client = |kind| Frame::new(kind).u64(1);
+    let effects = [
+        for_client(frames::WRITE).u8(0).event(1),
+        for_client(frames::EMIT).str("socket").u64(0).event(1),
+        for_client(frames::JOIN).str("/").list(&["room"]),
+        for_client(frames::LEAVE).str("/").list(&["room"]),
+        for_client(frames::CLOSE),
+    ];
+    for (index, effect) in effects.iter().enumerate() {
+        let mut scene = Scene::new().admitting();
+        scene.pass_cause(1);
+        let control = Frame::new(frames::SYNC).u32(1);
+        scene.links.send(CARRIED, &control);
+        assert_eq!(scene.waits(), 0);
+        let mut frames = Vec::new();
+        [&control, effect].into_iter().for_each(|frame| frame.encode(&mut frames));
+        scene.links.transports.send_home(&Frame::new(frames::TO_ONE).u32(1).u8(0).bytes(&frames));
+        assert_eq!(scene.waits(), 1, "effect {index}");
+    }
+}

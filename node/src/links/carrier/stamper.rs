@@ -19,6 +19,8 @@ pub(super) struct Stamper {
     version: Version,
     /// Whether all peers have been given the causal dependencies for the current read from the worker's link.
     is_stamped: bool,
+    /// The links that have been given those dependencies on their own during the current read.
+    stamped_links: Vec<u32>,
     /// The position that a `POSITION` frame has announced for the worker's next operation, which may arrive with a
     /// later read.
     next: Option<u64>,
@@ -29,7 +31,8 @@ pub(super) struct Stamper {
 
 impl Stamper {
     pub(super) fn new(source: u64) -> Stamper {
-        Stamper { source, version: Version::default(), is_stamped: false, next: None, last: None }
+        let (version, stamped_links) = Default::default();
+        Stamper { source, version, is_stamped: false, stamped_links, next: None, last: None }
     }
 
     /// Appends a frame with the worker's new causal dependencies to `out`, which goes to all peers. Does nothing if
@@ -42,11 +45,12 @@ impl Stamper {
         }
     }
 
-    /// Encodes the worker's new causal dependencies for a single peer. The next `stamp_all` repeats them, because the
-    /// other peers lack them.
-    pub(super) fn stamp_one(&self, causes: &Causes) -> Vec<u8> {
+    /// Encodes the worker's new causal dependencies for a single link, once per read from the worker. The next
+    /// `stamp_all` repeats them, because the other peers lack them.
+    pub(super) fn stamp_one(&mut self, link: u32, causes: &Causes) -> Vec<u8> {
         let mut frame = Vec::new();
-        if !self.is_stamped {
+        if !self.is_stamped && !self.stamped_links.contains(&link) {
+            self.stamped_links.push(link);
             encode(&causes.stamp(self.source, self.version).0, &mut frame);
         }
         frame
@@ -66,6 +70,7 @@ impl Stamper {
     /// emitters send next. Call it before this node dispatches those operations.
     pub(super) fn end_read(&mut self, causes: &Causes) {
         self.is_stamped = false;
+        self.stamped_links.clear();
         if let Some(position) = self.last.take() {
             causes.note_seen(self.source, position);
         }
