@@ -35,15 +35,31 @@ function differenceOf(stock, actual, mode) {
  *
  * - After `replace`, the process would get other routing keys.
  * - In a `cross`, the blocked process would also delay users who are connected to other instances.
- * - Python's `disconnect` runs the handler at once. In a `chain`, that can read a socket's rooms before the socket's node
- *   has reported another process's change of them. The manual lists this difference.
  * @param {import("./generate.mjs").Step} step
  */
-function needsOwnNode({ step, turns }) {
-  if (step !== "chain") return step === "replace" || step === "cross";
-  const turnsWith = (/** @type {RegExp} */ name) => turns.map(({ operations }) => operations.some(({ op }) => name.test(op)));
-  const change = turnsWith(/^(enter|leave|close)_room$/).indexOf(true);
-  return change >= 0 && turnsWith(/^disconnect$/).includes(true, change + 1);
+function needsOwnNode({ step }) {
+  return step === "replace" || step === "cross";
+}
+
+/**
+ * Whether a Python chain disconnects a user in one turn and changes rooms in another. A process applies its own calls at
+ * once, but learns of another process's from the socket's node, which may be stalled.
+ * @param {import("./generate.mjs").Step} step
+ */
+function racesWithDisconnect({ step, turns }) {
+  if (step !== "chain") return false;
+  const turnsWith = (/** @type {RegExp} */ name) => turns.filter(({ operations }) => operations.some(({ op }) => name.test(op)));
+  return turnsWith(/^disconnect$/).some((turn) => turnsWith(/^(enter|leave|close)_room$/).some((other) => other !== turn));
+}
+
+/**
+ * Removes the rooms that the `disconnect` handler has seen for each user who is connected to another instance than its
+ * process. The manual lists this difference.
+ * @param {any[]} observations @param {Deployment} deployment
+ */
+function withoutLateRooms(observations, deployment) {
+  const stateOf = (/** @type {any} */ state, /** @type {number} */ user) => (state.reason && deployment.nodeOf(0, user) !== 0 ? { ...state, rooms: undefined } : state);
+  return observations.map((observation) => ({ ...observation, users: observation.users.map(stateOf) }));
 }
 
 export class Comparison {
@@ -85,10 +101,14 @@ export class Comparison {
 
   /** Returns the description of a difference, or an empty string. @param {Program} program @param {number} [lane] */
   async compare(program, lane) {
-    const modes = this.#deployments.map(({ name }) => name).filter((name) => name !== "routed" || !program.steps.some(needsOwnNode));
-    const [stock, ...others] = await Promise.all(modes.map((mode) => this.observe(mode, program, lane)));
+    const deployments = this.#deployments.filter(({ name }) => name !== "routed" || !program.steps.some(needsOwnNode));
+    const [stock, ...others] = await Promise.all(deployments.map(({ name }) => this.observe(name, program, lane)));
     this.#count(program, stock);
-    return others.flatMap((actual, n) => differenceOf(stock, actual, modes[n + 1]) ?? []).join("\n");
+    const differences = deployments.slice(1).flatMap((deployment, n) => {
+      const [expected, actual] = [stock, others[n]].map((it) => (program.steps.some(racesWithDisconnect) ? withoutLateRooms(it, deployment) : it));
+      return differenceOf(expected, actual, deployment.name) ?? [];
+    });
+    return differences.join("\n");
   }
 
   /**

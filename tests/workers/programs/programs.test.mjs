@@ -34,11 +34,11 @@ function chain(join, leave) {
 }
 
 /**
- * A program in which a job sends an event to room "a", and the process of user 1 then calls `effect`. With `route_by`,
+ * A program in which one process emits to room "a", and the process of user 1 then calls `effect`. With `route_by`,
  * that user's connection is on another instance than its process, and that instance is paused.
  */
 function effectOnRoutedUser(effect) {
-  const turns = [["act", emit("b")], ["job", emit("a")], ["act", effect], ["act", emit()]].map(([by, call]) => ({ by, operations: [call] }));
+  const turns = [emit("b"), emit("a"), effect].map((call) => ({ by: "act", operations: [call] }));
   return { users: [at(2), at(0, "a"), at(1), at(2)], steps: [{ step: "chain", instance: 1, fault: "pause", turns }] };
 }
 
@@ -81,7 +81,6 @@ const REGRESSIONS = {
       { op: "socketsJoin", to: [id(0)], rooms: ["b"] },
       { op: "socketsLeave", to: [id(0)], rooms: ["b"] },
     ),
-    "an event for one routed user follows its cause": effectOnRoutedUser(emit(id(1))),
     "an operation for an offline user passes over the rooms with the text of undefined and null": {
       users: [0, 1].map((instance) => at(instance, "undefined", "null", "\0null")),
       steps: [

@@ -69,7 +69,7 @@ export const FAMILIES = {
 
 /** The sentences of docs/reference/applications.md because of which the generator leaves something out. */
 export const DOCUMENTED = [
-  "a handler can see a socket's earlier rooms for a moment after another process has changed them",
+  "a process can learn late that another process has changed a socket's rooms or disconnected it",
   "An object with a text of its own, such as an ObjectId, is the same room as that text",
   "Bulk operations on such a room apply to this process's members",
   "A volatile event is dropped only for a client that is behind or between two polls",
