@@ -68,7 +68,7 @@ const RARE: &[(Scenario, u64)] = &[
     // An emitter's next batch follows one that was lost with its node.
     (Scenario::Machines, 1624),
     // A key is still in two workers after a partition.
-    (Scenario::Partitions, 23),
+    (Scenario::Partitions, 62),
     // A node cannot fetch an event of the HTTP API after a partition.
     (Scenario::Partitions, 38),
     // A node that is cut off resumes a socket at another worker: before its client recovers elsewhere, and after.
