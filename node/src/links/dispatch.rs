@@ -51,6 +51,7 @@ pub(super) struct Dispatcher<'a> {
     context: &'a Context,
     link: Arc<Link>,
     batches: Batches<'a>,
+    listed: removals::Listed,
     /// Absent on a node without peers.
     tail: Option<Tail>,
     /// Absent if no event is replayed.
@@ -99,6 +100,7 @@ impl<'a> Dispatcher<'a> {
             sample: Sample::new(&context.settings().config),
             batches: Batches::new(context, link.clone(), sender),
             link,
+            listed: removals::Listed::default(),
             submitted: Budget::new(SUBMITTED_BYTES),
             joins: Budget::new(JOINS),
             reads: Budget::new(READS),
@@ -185,6 +187,7 @@ impl<'a> Dispatcher<'a> {
     /// Pauses the link until the bulk joins, leaves and disconnects in `causes` have been applied, or have timed out
     /// and the sockets that they affect have been closed.
     async fn await_removals(&mut self, mut causes: Stamp) {
+        self.listed.note(&self.link, &causes);
         removals::retain_outstanding(self.context, &mut causes);
         if !causes.is_empty() {
             self.context.metrics.worker_cause_waits.inc();
@@ -275,7 +278,8 @@ impl<'a> Dispatcher<'a> {
             }
             Command::Verdict(conn, verdict) => batches.push(conn.shard(), Input::Verdict(conn, verdict)),
             Command::Handover(reply) => batches.push(reply.shard(), Input::Handover(reply)),
-            Command::Connection(conn, action) => {
+            Command::Connection(conn, mut action) => {
+                self.listed.attach(&mut action);
                 let reads_history = matches!(action, Action::JoinHistory { .. });
                 let share = if reads_history { Some(batches.take_share(&self.joins, 1).await) } else { None };
                 batches.push(conn.shard(), Input::Connection(conn, action, share));

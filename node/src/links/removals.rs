@@ -31,7 +31,7 @@ use crate::{
     worker::{
         batch::WorkerMessage,
         causes::{Cause, Outcome, SenderProgress, Stamp},
-        command::{Bulk, BulkAction, Change},
+        command::{Action, Bulk, BulkAction, Change},
         event::Event,
         journal::{Effect, Entry},
         link::Link,
@@ -43,6 +43,33 @@ use crate::{
 /// by then, this node must assume that they affect every socket.
 const REQUESTS_MAX: Duration = Duration::from_secs(5);
 const REQUEST_PAUSE: Duration = Duration::from_millis(100);
+/// The most senders whose last listed removal a link remembers. Only recent ones can still be unconfirmed.
+const LISTED_MAX: usize = 64;
+
+/// The latest removals that a worker of another instance has listed, oldest first. Such a worker can learn of a bulk
+/// join from its own node before this node's `JOINED` reaches it, and its leave must then follow that join.
+#[derive(Default)]
+pub(super) struct Listed(Stamp);
+
+impl Listed {
+    pub(super) fn note(&mut self, link: &Link, removals: &[Cause]) {
+        if link.is_foreign() {
+            for &removal in &removals[removals.len().saturating_sub(LISTED_MAX)..] {
+                self.0.retain(|(source, _)| *source != removal.0);
+                self.0.push(removal);
+            }
+            self.0.drain(..self.0.len().saturating_sub(LISTED_MAX));
+        }
+    }
+
+    /// Adds the list to a leave. A join gets none: the worker may only be repeating a room that the socket has just
+    /// been removed from, which must not undo that removal.
+    pub(super) fn attach(&self, action: &mut Action) {
+        if let Action::Membership { change: Change::Leave(_), known, .. } = action {
+            known.clone_from(&self.0);
+        }
+    }
+}
 
 /// Announces a bulk join, leave or disconnect to the other workers that can observe its effects through this node. They
 /// then list it as a causal dependency of their next operation.

@@ -317,7 +317,8 @@ pub(crate) enum Action {
     // which the worker delayed until it had accepted the socket's CONNECT.
     Write { volatile: bool, packet: Packet, rooms: Vec<ByteString> },
     Admit(Admit),
-    Membership { namespace: ByteString, change: Change },
+    // `known` lists the bulk operations that another instance's worker knew of when it sent a leave.
+    Membership { namespace: ByteString, change: Change, known: Stamp },
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     AwaitReplay { room: RoomKey, early: Vec<Packet>, handler_age: Duration },
     Settled,

@@ -185,8 +185,11 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
             let (is_from_memory, session) = (flags & FROM_MEMORY != 0, flags & SESSION != 0);
             Action::Admit(Admit { namespace, is_from_memory, session, rooms: rooms(fields)?, packet: fields.packet()? })
         }
-        70 => Action::Membership { namespace: fields.namespace()?, change: Change::Join(rooms(fields)?) },
-        71 => Action::Membership { namespace: fields.namespace()?, change: Change::Leave(rooms(fields)?) },
+        70 | 71 => {
+            let (namespace, rooms) = (fields.namespace()?, rooms(fields)?);
+            let change = if kind == 70 { Change::Join(rooms) } else { Change::Leave(rooms) };
+            Action::Membership { namespace, change, known: Vec::new() }
+        }
         87 => Action::Save { namespace: fields.namespace()?, state: state(fields)? },
         88 => Action::Released { kept: fields.u8()? == 1 },
         89 => Action::Resumed { namespace: fields.namespace()? },

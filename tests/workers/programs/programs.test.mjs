@@ -191,6 +191,12 @@ for (const language of LANGUAGES) {
       assert.deepEqual(await comparison.compareDuring([program], { kind: "cut", instance: 1, ms: 1200 }), []);
     });
 
+    test("a routed user's process can leave a room before the user's node has reported the join", async () => {
+      const join = language === "node" ? bulk("socketsJoin", id(1), "a") : { op: "enter_room", sid: id(1), room: "a" };
+      const program = { users: [at(2), at(0)], steps: [turn(0, 1, join), own(1, "leave", "a"), turn(2, 1, emit("a"))] };
+      assert.deepEqual(await comparison.compareDuring(Array(3).fill(program), { kind: "pause", instance: 1, ms: 600 }), []);
+    });
+
     test("a late join does not undo a leave by the user's own process", async () => {
       const join = language === "node" ? bulk("socketsJoin", id(1), "a") : { op: "enter_room", sid: id(1), room: "a" };
       const leave = language === "node" ? own(1, "leave", "a") : turn(1, 2, change("leave", 1, "a"));

@@ -128,9 +128,9 @@ impl<G: Host> Executor<'_, G> {
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Parked { namespace } => closing::handle_parked(self.gateway, key, &namespace, self.now),
-            Action::Membership { namespace, change } => {
+            Action::Membership { namespace, change, known } => {
                 if let Some(socket) = socket_in(&namespace) {
-                    Changes::new(self.gateway, &socket, self.now).apply(&change);
+                    Changes::new(self.gateway, &socket, self.now).apply(&change, &known);
                     Tracker::new(self.gateway, self.now).count_change(&socket);
                 }
                 if let Change::Leave(rooms) = &change {
@@ -313,7 +313,8 @@ impl<G: Host> Executor<'_, G> {
             match action {
                 BulkAction::Membership(change) => {
                     replayer::explain_bulk(self.gateway, &socket, change);
-                    Changes::new(self.gateway, &socket, self.now).apply_bulk(target, change, is_own);
+                    let cause = (self.link.hello().source(), bulk.position);
+                    Changes::new(self.gateway, &socket, self.now).apply_bulk(cause, target, change, is_own);
                 }
                 // The sender disconnects its own sockets, unless it has just released them.
                 BulkAction::Disconnect { .. } if is_own && !connections.is_moving(key) => {}

@@ -308,6 +308,8 @@ export class StarlingAdapter extends Adapter {
     if (!socket) return;
     const connection = admittedConnection(socket);
     if (connection && !sessions.mayEndAnyTime(socket)) {
+      // Another instance's node must apply a leave after the bulk joins that this process knows of.
+      if (change === "leave" && !connection.link.isToOwnNode) this.#services.cluster.stamp();
       connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesFor(socket, rooms)));
       this.#share(connection.link, socket, change, [...rooms]);
       sessions.held.countChange(socket);

@@ -16,7 +16,10 @@ use crate::{
         conn_key::ConnKey,
         maps::{HashMap, OwnMap},
     },
-    worker::room_types::{Member, Step},
+    worker::{
+        causes::Cause,
+        room_types::{Member, Step},
+    },
 };
 
 /// A join or leave of one room, which the node reports to a socket's worker in a `JOINED` or `LEFT` frame.
@@ -25,11 +28,15 @@ pub(crate) struct Reported {
     pub(crate) step: Step,
     /// The socket's membership in `room` as the worker will have it just before it applies this change.
     pub(crate) before: Member,
+    /// The bulk operation that has made this change, if one has.
+    pub(crate) cause: Option<Cause>,
 }
 
 struct Room {
     at_worker: Member,
     steps: VecDeque<Step>,
+    /// The bulk operation that has made the last step.
+    cause: Option<Cause>,
 }
 
 #[derive(Default)]
@@ -47,8 +54,10 @@ impl Unseen {
     pub(super) fn insert(&mut self, key: ConnKey, report: Vec<Reported>) {
         let Reports { order, rooms } = self.0.entry(key).or_default();
         order.push_back(report.iter().map(|it| it.room.clone()).collect());
-        for Reported { room, step, before } in report {
-            rooms.entry(room).or_insert(Room { at_worker: before, steps: VecDeque::new() }).steps.push_back(step);
+        for Reported { room, step, before, cause } in report {
+            let room = rooms.entry(room).or_insert(Room { at_worker: before, steps: VecDeque::new(), cause });
+            room.steps.push_back(step);
+            room.cause = cause;
         }
     }
 
@@ -56,7 +65,7 @@ impl Unseen {
     pub(crate) fn confirm(&mut self, key: ConnKey) {
         let Some(Reports { order, rooms }) = self.0.get_mut(&key) else { return };
         for name in order.pop_front().unwrap_or_default() {
-            let Some(Room { at_worker, steps }) = rooms.get_mut(&name) else { continue };
+            let Some(Room { at_worker, steps, .. }) = rooms.get_mut(&name) else { continue };
             *at_worker = steps.pop_front().into_iter().fold(*at_worker, Member::after);
             if steps.is_empty() {
                 rooms.remove(&name);
@@ -86,11 +95,17 @@ impl Unseen {
         Some(self.0.get(&key)?.rooms.get(room)?.at_worker)
     }
 
+    /// Whether `known` covers the bulk operation that has made the last unconfirmed change of `room`.
+    pub(crate) fn is_known(&self, key: ConnKey, room: &RoomKey, known: &[Cause]) -> bool {
+        let cause = || self.0.get(&key)?.rooms.get(room)?.cause;
+        known.iter().any(|known| cause().is_some_and(|(source, position)| source == known.0 && position <= known.1))
+    }
+
     /// Records a worker's own join or leave that has crossed `JOINED` or `LEFT` frames for the same room in transit.
     /// The worker applied its own change first, so the node does too. Returns the membership after all the changes, or
     /// `None` if no such frame is unconfirmed.
     pub(crate) fn precede(&mut self, key: ConnKey, room: &RoomKey, step: Step) -> Option<Member> {
-        let Room { at_worker, steps } = self.0.get_mut(&key)?.rooms.get_mut(room)?;
+        let Room { at_worker, steps, .. } = self.0.get_mut(&key)?.rooms.get_mut(room)?;
         *at_worker = at_worker.after(step);
         Some(steps.iter().copied().fold(*at_worker, Member::after))
     }

@@ -170,7 +170,7 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
             let implicit = reserved.map(|socket| &*socket.socket).chain([EVERYONE]);
             implicit.map(|name| RoomKey::new(namespace, name)).chain(typed_keys(namespace, rooms)).collect()
         }
-        Action::Membership { namespace, change } => typed_keys(namespace, change.rooms()).collect(),
+        Action::Membership { namespace, change, .. } => typed_keys(namespace, change.rooms()).collect(),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
         // With `SEEN`, the worker confirms that it has applied a join or leave of these rooms. That changes which
         // sockets its later bulk operations on those rooms select.

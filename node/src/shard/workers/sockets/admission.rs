@@ -100,7 +100,7 @@ impl<'a, G: Host> Admission<'a, G> {
             tracker.note_owner(socket, link.hello().source());
         }
         Membership::new(self.gateway, self.now).enter_namespace(socket);
-        Changes::new(self.gateway, socket, self.now).apply(&Change::Join(admit.rooms));
+        Changes::new(self.gateway, socket, self.now).apply(&Change::Join(admit.rooms), &[]);
     }
 
     /// Merges two sets of changes to the rooms that a worker was `offered`: its middleware's, which gave `listed`, and
@@ -108,8 +108,8 @@ impl<'a, G: Host> Admission<'a, G> {
     pub(crate) fn reconcile(&mut self, socket: &SocketRef, offered: &[ByteString], listed: &[ByteString]) {
         let mut changes = Changes::new(self.gateway, socket, self.now);
         changes.adapt_to_worker();
-        changes.apply(&Change::Leave(without(offered, listed)));
-        changes.apply(&Change::Join(without(listed, offered)));
+        changes.apply(&Change::Leave(without(offered, listed)), &[]);
+        changes.apply(&Change::Join(without(listed, offered)), &[]);
         let (actual, connections) = (rooms_of(self.gateway, socket), &self.gateway.workers().connections);
         let (joined, mut left) = (without(&actual, listed), without(listed, &actual));
         left.retain(|room| *room != socket.socket);

@@ -19,6 +19,7 @@ use crate::{
         },
     },
     worker::{
+        causes::Cause,
         command::{Bulk, BulkAction, Change, Target},
         link::Link,
         room_types::{self, Member, Part, RoomType, Step},
@@ -41,26 +42,33 @@ impl<'a, G: Host> Changes<'a, G> {
     }
 
     /// Applies a join or leave that the socket's own worker has sent for this one socket.
-    pub(crate) fn apply(&mut self, change: &Change) {
+    ///
+    /// It precedes the changes that the worker has not confirmed. If the worker knew of the last of those from another
+    /// node, as `known` shows, it also follows them, and is reported like another worker's change.
+    pub(crate) fn apply(&mut self, change: &Change, known: &[Cause]) {
+        let mut report = Vec::new();
         for name in change.rooms() {
             let (name, kind) = self.parse(name);
-            self.apply_own(name, Step { joins: change.joins(), kind });
+            let (room, step) = (room_key(&self.socket.namespace, name), Step { joins: change.joins(), kind });
+            self.apply_own(&room, step);
+            if self.gateway.workers().connections.unseen().is_known(self.socket.key, &room, known) {
+                report.push(self.apply_foreign(room, step, None));
+            }
         }
+        self.report(report);
     }
 
     /// Applies a bulk join or leave to this socket. `is_own` is set if the socket's own worker issued it, and so has
     /// already applied it. Otherwise the change is reported to that worker.
-    pub(crate) fn apply_bulk(&mut self, target: &Target, change: &Change, is_own: bool) {
+    pub(crate) fn apply_bulk(&mut self, cause: Cause, target: &Target, change: &Change, is_own: bool) {
         let mut report = Vec::new();
         for (name, kind) in target.types.of(Part::Changed, change.rooms()) {
             let step = Step { joins: change.joins(), kind: kind.filter(|_| self.has_types) };
+            let room = room_key(&self.socket.namespace, name);
             if is_own {
-                self.apply_own(name, step);
+                self.apply_own(&room, step);
             } else {
-                let room = room_key(&self.socket.namespace, name);
-                let before = member(self.gateway, self.socket, &room);
-                Membership::new(self.gateway, self.now).set(self.socket, &room, before, before.after(step));
-                report.push(Reported { room, step, before });
+                report.push(self.apply_foreign(room, step, Some(cause)));
             }
         }
         self.report(report);
@@ -71,7 +79,7 @@ impl<'a, G: Host> Changes<'a, G> {
     pub(crate) fn note_external(&mut self, room: RoomKey, joins: bool) {
         let (step, before) = (Step { joins, kind: None }, member(self.gateway, self.socket, &room));
         Membership::new(self.gateway, self.now).replace_mark(self.socket, &room, before, before.after(step));
-        self.report(vec![Reported { room, step, before }]);
+        self.report(vec![Reported { room, step, before, cause: None }]);
     }
 
     /// Reports to the socket's worker the joins or leaves in `missing`, which only the node has applied. `listed` has
@@ -86,6 +94,7 @@ impl<'a, G: Host> Changes<'a, G> {
                 room: room_key(&self.socket.namespace, name),
                 step: Step { joins: missing.joins(), kind },
                 before,
+                cause: None,
             }
         });
         let report = report.collect();
@@ -106,11 +115,17 @@ impl<'a, G: Host> Changes<'a, G> {
         if self.has_types { room_types::parse_name(name) } else { (name, None) }
     }
 
-    fn apply_own(&mut self, name: &str, step: Step) {
-        let room = room_key(&self.socket.namespace, name);
+    fn apply_own(&mut self, room: &RoomKey, step: Step) {
         let mut membership = Membership::new(self.gateway, self.now);
-        let (before, after) = membership.resolve_own(self.socket, &room, step);
-        membership.set(self.socket, &room, before, after);
+        let (before, after) = membership.resolve_own(self.socket, room, step);
+        membership.set(self.socket, room, before, after);
+    }
+
+    /// Applies a change after all others, and returns its report for the socket's worker.
+    fn apply_foreign(&mut self, room: RoomKey, step: Step, cause: Option<Cause>) -> Reported {
+        let before = member(self.gateway, self.socket, &room);
+        Membership::new(self.gateway, self.now).set(self.socket, &room, before, before.after(step));
+        Reported { room, step, before, cause }
     }
 
     /// Notifies the socket's worker of joins or leaves. Those that changed nothing on the node are omitted, because

@@ -249,6 +249,11 @@ class Links:
         link.send(outgoing.position(self._position) + frame)
         return self._position
 
+    def stamp_leave(self, link: Link) -> None:
+        """Makes another instance's node apply the next leave after the bulk joins that this worker knows of."""
+        if not link.is_to_own_node and link.orders_removals and (stamp := self.removals.whole_stamp()):
+            link.send(stamp)
+
     def share_removal(self, link: Link, namespace: str, sid: str) -> None:
         """Keeps other workers' events from overtaking a socket's leave or disconnect. Call it after that change.
 

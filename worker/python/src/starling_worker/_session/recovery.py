@@ -72,6 +72,8 @@ class Recovery:
             bulk = outgoing.bulk_join if joins else outgoing.bulk_leave
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
+        if not joins:
+            self._links.stamp_leave(connection.link)
         connection.link.send((outgoing.join if joins else outgoing.leave)(connection.conn, socket.namespace, room))
         # Keep other workers' later events from overtaking a leave. That is needless only if the socket was not in the
         # room and is on this instance's node: another node may have applied joins that it has not reported yet.
