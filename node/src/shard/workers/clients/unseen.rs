@@ -2,7 +2,8 @@
 //!
 //! Such a frame, a *report*, notifies the worker of a join or leave that it did not request. Meanwhile the worker may
 //! have sent its own joins and leaves, which it applies first although the node receives them later. The node adopts
-//! the worker's order, as a stock server would have it, so that both end up with the same rooms.
+//! the worker's order, as a stock server would have it, so that both end up with the same rooms. The exception is a
+//! leave by a worker that had learned of the bulk join from another node: that leave follows the join.
 //!
 //! Invariant: each entry stands for a `JOINED`, `LEFT` or `SEEN` frame in transit, so the limits of the link's queues
 //! also bound this table.

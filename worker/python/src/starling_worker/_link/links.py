@@ -251,8 +251,9 @@ class Links:
 
     def stamp_leave(self, link: Link) -> None:
         """Makes another instance's node apply the next leave after the bulk joins that this worker knows of."""
-        if not link.is_to_own_node and link.orders_removals and (stamp := self.removals.whole_stamp()):
-            link.send(stamp)
+        # Unless a stamp is due, an earlier one has listed those joins on every link.
+        if self.removals.is_stamp_due and link.orders_removals and not link.is_to_own_node:
+            link.send(self.removals.whole_stamp())
 
     def share_removal(self, link: Link, namespace: str, sid: str) -> None:
         """Keeps other workers' events from overtaking a socket's leave or disconnect. Call it after that change.
