@@ -15,6 +15,7 @@ const ADMIT: u8 = 69;
 const JOIN: u8 = 70;
 const LEAVE: u8 = 71;
 const CLOSE: u8 = 72;
+const JOIN_HISTORY: u8 = 79;
 const RELAY: u8 = 81;
 const EMIT: u8 = 92;
 
@@ -72,7 +73,7 @@ pub(crate) fn is_hello(frames: &[u8]) -> bool {
 /// what a client receives.
 pub(crate) fn has_visible_effect(mut frames: &[u8]) -> bool {
     while let Some((length, rest)) = frames.split_first_chunk() {
-        if matches!(rest.first(), Some(&(WRITE | ADMIT | JOIN | LEAVE | CLOSE | RELAY | EMIT))) {
+        if matches!(rest.first(), Some(&(WRITE | ADMIT | JOIN | JOIN_HISTORY | LEAVE | CLOSE | RELAY | EMIT))) {
             return true;
         }
         frames = rest.get(u32::from_be_bytes(*length) as usize..).unwrap_or_default();

@@ -261,6 +261,7 @@ fn a_frame_that_changes_what_one_client_receives_waits_for_its_causal_dependenci
         for_client(frames::WRITE).u8(0).event(1),
         for_client(frames::EMIT).str("socket").u64(0).event(1),
         for_client(frames::JOIN).str("/").list(&["room"]),
+        Frame::new(frames::JOIN_HISTORY).u32(2).u64(1).str("/").str("room").str(r#"{"last":1}"#),
         for_client(frames::LEAVE).str("/").list(&["room"]),
         for_client(frames::CLOSE),
     ];

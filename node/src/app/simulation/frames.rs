@@ -32,6 +32,7 @@ pub(super) const CLOSE: u8 = 72;
 pub(super) const BROADCAST: u8 = 73;
 pub(super) const BULK_LEAVE: u8 = 76;
 pub(super) const PUBLISH: u8 = 78;
+pub(super) const JOIN_HISTORY: u8 = 79;
 pub(super) const RELAY: u8 = 81;
 pub(super) const SYNC: u8 = 82;
 pub(super) const STOP: u8 = 85;
