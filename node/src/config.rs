@@ -75,7 +75,6 @@ use key::Key;
 pub(crate) use key::{KEYS, nearest};
 pub(crate) use launch::{AdapterMode, HeldKey, Launch};
 pub use limits::Limits;
-pub use loading::{Loaded, load};
 pub(crate) use mistaken_variable::variable_meant_by;
 pub(crate) use move_sessions::MoveSessions;
 pub(crate) use namespace::RECOVERY_WINDOW;

@@ -149,7 +149,7 @@ pub(crate) enum ProtocolError {
     Malformed { kind: u8, problem: String },
     #[error("HELLO must be the first frame, and only the first")]
     Hello,
-    #[error("the worker {0:?} has a package older than 0.7.0: upgrade starling-worker to 0.7.0 or later")]
+    #[error("the worker {0:?} has a package older than 0.8.0: upgrade starling-worker to 0.8.0 or later")]
     Outdated(String),
     #[error("HELLO must be followed by as many notices as it states")]
     Notices,

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The commit of the latest release.
-pub(crate) const LATEST: &str = "fb1f671";
+pub(crate) const LATEST: &str = "f733706";
 
 fn folder() -> PathBuf {
     run::target().join(format!("released-{LATEST}"))

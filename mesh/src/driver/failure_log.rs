@@ -52,7 +52,7 @@ impl FailureLog {
                     tracing::warn!(
                         %addr,
                         reason,
-                        "refused a node of an incompatible release; if it is older than 0.7.0, upgrade it to 0.7.0 first"
+                        "refused a node of an incompatible release; if it is older than 0.8.0, upgrade it to 0.8.0 first"
                     );
                 }
             }

@@ -22,7 +22,7 @@ use foca::{Member, State};
 
 use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, identity::Identity, wire::header::FrameError};
 
-/// The oldest link protocol version that this build supports. The releases before 0.7.0 have only version 1.
+/// The oldest link protocol version that this build supports. Only the releases before 0.8.0 offer version 1.
 pub(crate) const PROTOCOL_OLDEST: u16 = 2;
 /// The newest link protocol version that this build supports. Two nodes use the newest common version.
 pub(crate) const PROTOCOL_NEWEST: u16 = 2;
@@ -99,8 +99,8 @@ impl Hello {
     /// The reason why the sender is incompatible with this node, if it is.
     pub(crate) fn incompatibility(&self) -> Option<String> {
         let (oldest, newest) = self.protocol;
-        if newest < PROTOCOL_OLDEST {
-            return Some("is older than 0.7.0: upgrade all nodes to 0.7.0 first".to_owned());
+        if oldest < PROTOCOL_OLDEST {
+            return Some("is older than 0.8.0: upgrade all nodes to 0.8.0 first".to_owned());
         }
         if oldest > PROTOCOL_NEWEST {
             return Some(format!("speaks protocols {oldest} to {newest}, we {PROTOCOL_OLDEST} to {PROTOCOL_NEWEST}"));
@@ -337,11 +337,13 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_of_0_7_0_is_compatible_and_an_older_one_is_not() {
+    fn a_peer_of_0_8_0_is_compatible_and_an_older_one_is_not() {
         let hello = Hello::new(identity(), "[::1]:9".parse().unwrap());
         let refusal = |protocol| Hello { protocol, ..hello.clone() }.incompatibility();
-        assert_eq!((hello.protocol, refusal((1, 2))), ((2, 2), None));
-        assert!(refusal((1, 1)).unwrap().contains("upgrade all nodes to 0.7.0"));
+        assert_eq!((hello.protocol, refusal((2, 2))), ((2, 2), None));
+        for offered in [(1, 1), (1, 2)] {
+            assert!(refusal(offered).unwrap().contains("upgrade all nodes to 0.8.0"));
+        }
     }
 
     proptest! {

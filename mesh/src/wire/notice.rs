@@ -25,8 +25,7 @@ pub(crate) enum Notice {
     Progress,
     /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
-    /// Announces that the sending node can remove stored messages. It is sent with each `Store` notice, because without
-    /// it a node of release 0.7.0 refuses edits and backups, and deletes history only with tombstones.
+    /// Has no effect. A node of 0.8.0 sends it with each `Store` notice.
     AppliesRemovals,
     /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
     Edited { slot: u16, room: u64 },

@@ -198,7 +198,7 @@ fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
         let peer = RawPeer::new(&key(), 9);
         let cases = [
             (frame(HELLO, &hello(9, 10, 4096, 9, 1)), RefusalReason::Version, "speaks protocols 9 to 10, we 2 to 2"),
-            (frame(HELLO, &hello(1, 1, 4096, 9, 1)), RefusalReason::Version, "upgrade all nodes to 0.7.0"),
+            (frame(HELLO, &hello(1, 2, 4096, 9, 1)), RefusalReason::Version, "upgrade all nodes to 0.8.0"),
             (frame(HELLO, &hello(2, 2, 1024, 9, 1)), RefusalReason::Version, "has 1024 slots and 4 lanes"),
             (frame(HELLO, &hello(2, 2, 4096, 1, 1)), RefusalReason::Identity, "not node 1's"),
             (frame(HELLO, &hello(2, 2, 4096, 9, 1)[..20]), RefusalReason::Malformed, "malformed hello"),

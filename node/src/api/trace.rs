@@ -133,8 +133,6 @@ async fn collect(node: &NodeState, search: &Search) -> TraceReport {
         report.complete_since = report.complete_since.max(complete_since);
         report.closes_since = report.closes_since.max(closes_since);
     }
-    // Filter by time again, because a node of 0.7.0 ignores the end of the requested period.
-    report.entries.retain(|entry| search.period.contains(entry.time));
     report.entries.sort_by_key(|entry| entry.time);
     let time_us = |entry: &Entry| entry.time.saturating_mul(1_000);
     report.truncated |= search.period.keep_preferred(&mut report.entries, search.limit, time_us);

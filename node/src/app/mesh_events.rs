@@ -62,12 +62,6 @@ use crate::{
     worker::emitted,
 };
 
-/// The name of a request that a node of release 0.7.0 sends to learn which id formats a peer supports. The reply must
-/// be [`ID_FORMS_REPLY`]. Otherwise the old node stores session ids unhashed, or creates socket ids that begin with its
-/// node number.
-const ID_FORMS_KIND: &str = "hashed-session-ids";
-const ID_FORMS_REPLY: &[u8] = &[1];
-
 /// The mesh event handler, which forwards each event to the mailboxes of the shards that it concerns.
 pub(crate) struct Peers {
     context: Arc<Context>,
@@ -191,7 +185,6 @@ impl Peers {
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     withheld::KIND => self.context.withheld.reply(update),
-                    ID_FORMS_KIND => Some(ID_FORMS_REPLY.to_vec()),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),

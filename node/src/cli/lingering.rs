@@ -14,8 +14,7 @@ use crate::api::reload::LingeringWorkers;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn fetch(node: &AdminArgs) -> LingeringWorkers {
-    // Treat an error as an empty list: a node of 0.7.0 lacks this endpoint, and an instance that got SIGTERM may have
-    // exited.
+    // Treat an error as an empty list, because an instance that got SIGTERM may have exited.
     admin_client::get(node, "/api/lingering").unwrap_or_default()
 }
 

@@ -4,14 +4,12 @@
 
 use std::fmt::Write;
 
-use http::StatusCode;
-
 use super::admin_client::{self, AdminArgs, AdminError};
 use super::{Exit, print_line, workers::Summary};
 use crate::{
     api::{
         ClusterReport, MemberReport, OpenReport,
-        status::{StatusReport, facts::Facts, problems::Problem},
+        status::{StatusReport, problems::Problem},
     },
     logging::terminal::printable,
     runtime::clock,
@@ -46,15 +44,7 @@ pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
 
 /// Fetches the problems of the cluster, with its nodes and workers.
 pub(super) fn fetch(node: &AdminArgs) -> Result<StatusReport, AdminError> {
-    match admin_client::get(node, "/api/status") {
-        // A node of 0.7.0 lacks `/api/status`, so build the report from its other endpoints.
-        Err(AdminError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
-            let readiness = serde_json::from_slice(&admin_client::get_without_key(node.address()?, "/readyz")?.body)?;
-            let cluster = admin_client::get(node, "/api/cluster")?;
-            Ok(StatusReport::of(Facts::of_probe(readiness, cluster, admin_client::get(node, "/api/workers")?)))
-        }
-        result => result,
-    }
+    admin_client::get(node, "/api/status")
 }
 
 /// Formats a problem's text for a terminal, followed by how long ago it happened if that is known.

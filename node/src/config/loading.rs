@@ -47,24 +47,6 @@ impl NodeConfig {
     }
 }
 
-/// The result of [`load`].
-#[doc(hidden)]
-pub struct Loaded {
-    pub config: NodeConfig,
-}
-
-/// [`NodeConfig::load`] in the form that the echo example of 0.7.0 uses.
-#[doc(hidden)]
-pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
-    NodeConfig::load(sources, "").map(|config| Loaded { config })
-}
-
-impl From<Loaded> for NodeConfig {
-    fn from(loaded: Loaded) -> NodeConfig {
-        loaded.config
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

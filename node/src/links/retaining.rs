@@ -88,7 +88,7 @@ impl<'a> Retaining<'a> {
 
     /// Records that this node has received a broadcast whose event is in `replay.retain`, and schedules a check that
     /// the event was stored. It may not be, because the worker requests that in a separate `RETAIN` frame. That frame
-    /// is never resent, and a worker of release 0.7.0 does not send it.
+    /// is never resent.
     pub(super) fn note(&self, broadcast: &Broadcast) {
         let targets = self.targets(broadcast);
         if !targets.is_empty() {

@@ -265,9 +265,6 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
             "nodes": directory.nodes(),
             "workers": ids(|_| true),
             "own": ids(|hello| hello.is_own),
-            // `revised` is for workers of release 0.7.0. Unless it lists all workers, they keep the sessions for
-            // connection state recovery in their own memory.
-            "revised": ids(|_| true),
             "guarded": context.workers.facts().is_guarded(),
             "draining": draining,
         });

@@ -214,16 +214,13 @@ pub(crate) struct Hello {
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
     /// Whether the worker accepts `REMOVALS` frames, which identify the latest bulk join, leave or disconnect of other
-    /// workers and emitters.
+    /// workers and emitters. The node refuses a worker that does not, because its package is older than 0.8.0.
     pub(crate) removals: bool,
     /// Whether the worker acknowledges each `JOINED` and `LEFT` frame with a `SEEN` frame.
     pub(crate) seen: bool,
     /// Whether the worker distinguishes the room named by the number 7 from the room named by the string "7". If so,
     /// frames about its sockets include the type of each room name.
     pub(crate) types: bool,
-    /// Whether the worker replies to `PROBE` frames, which measure its queueing delay. A worker that does not is older
-    /// than release 0.7.0, and the node refuses it.
-    pub(crate) probes: bool,
     /// The last publish before this link.
     pub(crate) number: u64,
     /// The worker's connections outlive it, and it accepts those of others.
@@ -363,10 +360,6 @@ impl Action {
 #[derive(Debug)]
 pub(crate) struct Admit {
     pub(crate) namespace: ByteString,
-    /// Whether the worker has recovered the socket's session from its own memory instead of the cluster's store. This
-    /// is no longer supported, so the node closes the connection. Only a 0.7.0 worker does it, and only while a 0.1.0
-    /// worker is also running.
-    pub(crate) is_from_memory: bool,
     /// The cluster holds the socket's session.
     pub(crate) session: bool,
     pub(crate) rooms: Vec<ByteString>,

@@ -43,7 +43,6 @@ const STATE_BYTES_MAX: usize = 1 << 20;
 
 const VOLATILE: u8 = 1;
 const WITH_ROOMS: u8 = 2;
-const FROM_MEMORY: u8 = 1;
 const SESSION: u8 = 2;
 pub(super) const FOR_REPLAY: u8 = 16;
 pub(super) const LOCAL: u8 = 2;
@@ -89,7 +88,7 @@ pub(crate) fn decode_hello(buffer: &mut BytesMut) -> Result<Option<Hello>, Proto
         return Err(ProtocolError::HelloLength(length));
     }
     match decode(buffer)? {
-        Some(Command::Hello(hello)) if hello.probes => Ok(Some(hello)),
+        Some(Command::Hello(hello)) if hello.removals => Ok(Some(hello)),
         Some(Command::Hello(hello)) => Err(ProtocolError::Outdated(hello.name)),
         Some(_) => Err(ProtocolError::Hello),
         None => Ok(None),
@@ -155,12 +154,6 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         105 => Command::Resent(fields.u64()?),
         106 => Command::SyncConnection { request: fields.u32()?, conn: fields.conn()? },
         107 => Command::Timings(fields.json()?),
-        // `ADOPT`, which a worker of release 0.7.0 sends for a resumed socket that has no recovery session. The frame
-        // is read and ignored.
-        110 => {
-            _ = (fields.conn()?, fields.namespace()?, fields.str()?);
-            Command::Ping
-        }
         111 => Command::Profile(fields.json()?),
         113 => report(fields)?,
         114..=117 => Command::Envelope(Envelope::decode(kind, fields)?),
@@ -181,9 +174,9 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
             Action::Write { volatile: flags & VOLATILE != 0, packet, rooms }
         }
         69 => {
-            let (namespace, flags) = (fields.namespace()?, fields.u8()?);
-            let (is_from_memory, session) = (flags & FROM_MEMORY != 0, flags & SESSION != 0);
-            Action::Admit(Admit { namespace, is_from_memory, session, rooms: rooms(fields)?, packet: fields.packet()? })
+            let namespace = fields.namespace()?;
+            let session = fields.u8()? & SESSION != 0;
+            Action::Admit(Admit { namespace, session, rooms: rooms(fields)?, packet: fields.packet()? })
         }
         70 | 71 => {
             let (namespace, rooms) = (fields.namespace()?, rooms(fields)?);
@@ -218,7 +211,7 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
 
 /// Decodes an `AFTER` frame, which lists the operations that must be applied before the link's next frames. If the
 /// first entry is `(0, 0)`, a worker has written the list, and the other entries are bulk joins, leaves and
-/// disconnects. A 0.7.0 node skips `(0, 0)`, and treats the rest as ordinary dependencies.
+/// disconnects.
 fn stamp(fields: &mut Fields) -> Result<Command, FieldError> {
     let causes = fields.list(|it| Ok((it.source()?, it.u64()?)))?;
     Ok(if let [(0, 0), removals @ ..] = &causes[..] {
@@ -303,7 +296,7 @@ fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
     if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
 }
 
-/// Reads a broadcast's Socket.IO event, after skipping the obsolete field `seq`, which only 0.7.0 nodes use.
+/// Reads a broadcast's Socket.IO event, after skipping the unused field `seq`.
 fn event_after_seq(fields: &mut Fields) -> Result<Packet, FieldError> {
     fields.u64()?;
     event(fields)

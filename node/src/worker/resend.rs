@@ -15,7 +15,7 @@ const PUBLISH: u8 = 78;
 const PARK: u8 = 93;
 const RESENT: u8 = 105;
 
-/// The placeholder for the field `seq` of a broadcast frame. Only nodes of release 0.7.0 read that field.
+/// The value of the unused field `seq` of a broadcast frame.
 const SEQ: u64 = 0;
 
 /// Appends `RESENT` and the frame of a command for which [`Command::is_shared`] holds. A `PUBLISH` becomes a marker.

@@ -13,7 +13,6 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 /// The prefixes of the hidden rooms that record whether a socket joined a room by number (7), by string ("7") or both.
-/// They have the form of the mesh's metadata tags, so a 0.7.0 node ignores them in a stored message's `except` list.
 /// They must not change, because they are stored.
 const ONLY_NUMBER: &str = "\0N.";
 const ONLY_TEXT: &str = "\0T.";
@@ -25,8 +24,7 @@ const AS_TEXT: &str = "\0type t ";
 /// whether each of the operation's room names is a number or a string ([`Types`]).
 const TRAILER: &str = "\0types ";
 /// Frame flags that state whether an operation's first room name is a number (7) or a string ("7"). They are used if no
-/// other name needs a type. Types otherwise travel as an extra entry of `except`, but a 0.7.0 node does not store an
-/// event with such an entry for replay.
+/// other name needs a type. Types otherwise travel as an extra entry of `except`.
 const NUMBER_FLAG: u8 = 32;
 const TEXT_FLAG: u8 = 64;
 

@@ -53,9 +53,7 @@ pub(crate) struct Extract {
     /// The position of the last visible operation before those.
     pub(crate) lost: u64,
     pub(crate) rooms: Option<Box<RoomRecord>>,
-    /// The bulk joins, leaves and disconnects of other workers and emitters that must be applied before `frames`. A
-    /// node of release 0.7.0 lists none.
-    #[serde(default)]
+    /// The bulk joins, leaves and disconnects of other workers and emitters that must be applied before `frames`.
     pub(crate) removals: Stamp,
 }
 

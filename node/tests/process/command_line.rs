@@ -8,6 +8,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::thread;
 
+use serde_json::json;
 use tempfile::TempDir;
 
 /// A temporary directory that holds these files.
@@ -135,20 +136,20 @@ fn config_and_version_commands_have_json_output() {
         (code, serde_json::from_str::<serde_json::Value>(&out).unwrap())
     };
     let (code, checked) = json(&["config", "check", "--json", "--config", "s.toml"]);
-    let problem = serde_json::json!({
+    let problem = json!({
         "severity": "error", "code": "C014", "at": "s.toml:2:1",
         "message": "unknown key \"socketio.ping_intervall\"", "hint": "did you mean \"ping_interval\"?",
     });
-    assert_eq!((code, checked), (78, serde_json::json!({ "good": false, "problems": [problem] })));
-    let good = serde_json::json!({ "good": true, "problems": [] });
+    assert_eq!((code, checked), (78, json!({ "good": false, "problems": [problem] })));
+    let good = json!({ "good": true, "problems": [] });
     assert_eq!(json(&["config", "check", "--json"]), (0, good));
     let (code, shown) = json(&["config", "show", "--json", "--node", "gw-3"]);
-    assert_eq!((code, &shown["cluster.node"]), (0, &serde_json::json!({ "value": "gw-3", "origin": "flag --node" })));
-    assert_eq!(shown["limits.namespaces"], serde_json::json!({ "value": 8, "origin": "default" }));
-    assert_eq!(shown["socketio.transports"]["value"], serde_json::json!(["polling", "websocket"]));
+    assert_eq!((code, &shown["cluster.node"]), (0, &json!({ "value": "gw-3", "origin": "flag --node" })));
+    assert_eq!(shown["limits.namespaces"], json!({ "value": 8, "origin": "default" }));
+    assert_eq!(shown["socketio.transports"]["value"], json!(["polling", "websocket"]));
     let (code, variables) = json(&["config", "env", "--json"]);
     let listen = variables.as_array().unwrap().iter().find(|row| row["key"] == "server.listen").unwrap();
-    assert_eq!((code, &listen["variable"]), (0, &serde_json::json!("STARLING_SERVER__LISTEN")));
+    assert_eq!((code, &listen["variable"]), (0, &json!("STARLING_SERVER__LISTEN")));
     assert_eq!(json(&["version", "--json"]).1["version"], env!("CARGO_PKG_VERSION"));
 }
 
@@ -244,63 +245,67 @@ fn history_of_a_directory_without_a_store_is_an_error_and_makes_nothing() {
     }
 }
 
-/// Starts a mock admin port that sends one response per connection. The thread returns the request lines it received.
-fn admin(responses: &'static [&'static str]) -> (String, thread::JoinHandle<Vec<String>>) {
+/// Starts a mock admin port that sends one response. The thread returns the request line that it received.
+fn admin(response: String) -> (String, thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let requests = thread::spawn(move || {
-        let respond = |response: &&str| {
-            let (mut stream, _) = listener.accept().unwrap();
-            let mut request = [0; 1024];
-            let length = stream.read(&mut request).unwrap();
-            stream.write_all(response.as_bytes()).unwrap();
-            String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned()
-        };
-        responses.iter().map(respond).collect()
+    let request = thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let mut request = [0; 1024];
+        let length = stream.read(&mut request).unwrap();
+        stream.write_all(response.as_bytes()).unwrap();
+        String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned()
     });
-    (url, requests)
+    (url, request)
 }
 
-const READY: &str = "HTTP/1.0 200 OK\r\n\r\n{\"ok\":true,\"checks\":[]}";
-const NOT_READY: &str =
-    "HTTP/1.0 503 Service Unavailable\r\n\r\n{\"ok\":false,\"checks\":[{\"name\":\"listening\",\"ok\":false}]}";
-/// The response of a node of 0.7.0 to `GET /api/status`.
-const NO_SUCH_CALL: &str = "HTTP/1.0 404 Not Found\r\n\r\n{\"code\":\"not_found\",\"message\":\"no such call\"}";
-const NO_WORKERS: &str = "HTTP/1.0 200 OK\r\n\r\n{\"enabled\":false,\"nodes\":[]}";
 const FORBIDDEN: &str = "HTTP/1.0 403 Forbidden\r\n\r\n{\"code\":\"forbidden\",\"message\":\"no\"}";
-const CLUSTER: &str = "HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{\"members\":[{\"node\":\"gw-0\",\
-                       \"ordinal\":0,\"generation\":1,\"state\":\"alive\",\"connections\":3,\"slots\":4096}],\"links\":[],\
-                       \"view\":1,\"single_copy_slots\":4096,\"safe_to_lose_one\":false,\"partial\":false,\"silent\":[]}";
+
+/// The response to `GET /api/status` of a single node with this failure, if any.
+fn status_response(failure: Option<&str>) -> String {
+    let problem = |text| json!({"kind": "not_ready", "severity": "failure", "node": "gw-0", "text": text});
+    let member = json!({
+        "node": "gw-0", "ordinal": 0, "generation": 1, "state": "alive", "connections": 3, "slots": 4096,
+    });
+    let report = json!({
+        "healthy": failure.is_none(),
+        "problems": Vec::from_iter(failure.map(problem)),
+        "cluster": {
+            "members": [member], "links": [], "view": 1, "single_copy_slots": 4096, "safe_to_lose_one": false,
+            "partial": false, "silent": [],
+        },
+        "workers": {"enabled": false, "nodes": []},
+    });
+    format!("HTTP/1.0 200 OK\r\n\r\n{report}")
+}
 
 #[test]
 fn the_exit_code_of_status_depends_on_the_responses() {
-    let cases: [(&'static [&'static str], i32); 5] = [
-        (&[NO_SUCH_CALL, READY, CLUSTER, NO_WORKERS], 0),
-        (&[NO_SUCH_CALL, NOT_READY, CLUSTER, NO_WORKERS], 4),
-        (&[FORBIDDEN], 1),
-        (&["HTTP/1.0 200 OK\r\n\r\nhello"], 1),
-        (&["SSH-2.0-OpenSSH\r\n"], 3),
+    let cases = [
+        (status_response(None), 0),
+        (status_response(Some("gw-0 is not ready")), 4),
+        (FORBIDDEN.to_owned(), 1),
+        ("HTTP/1.0 200 OK\r\n\r\nhello".to_owned(), 1),
+        ("SSH-2.0-OpenSSH\r\n".to_owned(), 3),
     ];
-    for (responses, expected) in cases {
-        let (url, requests) = admin(responses);
+    for (response, expected) in cases {
+        let (url, request) = admin(response.clone());
         let (code, out, err) = run(&["status", "--admin", &url]);
-        assert_eq!(code, expected, "{responses:?}: {out}{err}");
-        assert_eq!(requests.join().unwrap().len(), responses.len());
+        assert_eq!(code, expected, "{response:?}: {out}{err}");
+        assert_eq!(request.join().unwrap(), "GET /api/status HTTP/1.1");
     }
     assert_eq!(run(&["status", "--admin", "http://127.0.0.1:1"]).0, 3);
 }
 
 #[test]
 fn status_as_json_carries_the_verdict_and_the_cluster() {
-    let (url, requests) = admin(&[NO_SUCH_CALL, NOT_READY, CLUSTER, NO_WORKERS]);
+    let (url, _) = admin(status_response(Some("gw-0 is not ready")));
     let (code, out, _) = run(&["status", "--json", "--admin", &url]);
     let response: serde_json::Value = serde_json::from_str(&out).unwrap();
-    assert_eq!((code, &response["healthy"]), (4, &serde_json::json!(false)));
-    assert_eq!(response["complaints"][0], "gw-0 is not ready: it fails the check `listening`");
+    assert_eq!((code, &response["healthy"]), (4, &json!(false)));
+    assert_eq!(response["complaints"][0], "gw-0 is not ready");
     assert_eq!(response["problems"][0]["kind"], "not_ready");
     assert_eq!(response["cluster"]["members"][0]["slots"], 4096);
-    let paths = ["/api/status", "/readyz", "/api/cluster", "/api/workers"];
-    assert_eq!(requests.join().unwrap(), paths.map(|path| format!("GET {path} HTTP/1.1")));
 }
 
 #[test]

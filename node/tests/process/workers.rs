@@ -25,6 +25,7 @@ const REPLY: u8 = 13;
 const PING: u8 = 17;
 const ERROR: u8 = 18;
 const PROBE: u8 = 46;
+const REMOVALS: u8 = 50;
 const HELLO: u8 = 65;
 const ACCEPT: u8 = 66;
 const REFUSE: u8 = 67;
@@ -39,7 +40,6 @@ const RELAY: u8 = 81;
 const SYNC: u8 = 82;
 const CREDIT: u8 = 84;
 const STOP: u8 = 85;
-const ADOPT: u8 = 110;
 
 const WORKER_MODE: [(&str, &str); 2] = [("STARLING_WORKERS__ENABLED", "true"), ("STARLING_WORKERS__HISTORY", "chat:*")];
 const ONE_SHARD: [(&str, &str); 3] = [WORKER_MODE[0], WORKER_MODE[1], ("STARLING_SERVER__SHARDS", "1")];
@@ -96,7 +96,7 @@ impl Worker {
     /// Returns a worker that the shards may not know yet.
     fn greeted(node: &Node, id: &str, window: u32) -> Worker {
         let mut worker = Worker::upgraded(node).0;
-        worker.queue(HELLO, &[&text(&json!({"id": id, "window": window, "probes": true}).to_string())]);
+        worker.queue(HELLO, &[&text(&json!({"id": id, "window": window, "removals": true}).to_string())]);
         worker.expect(WELCOME);
         worker
     }
@@ -125,7 +125,7 @@ impl Worker {
         self.stream.write_all(&std::mem::take(&mut self.output)).unwrap();
     }
 
-    /// Returns the fields of the next frame, which must be of this kind. Skips any other `PING`, `PROBE` and `CLUSTER`.
+    /// Returns the fields of the next frame, which must be of this kind. Skips the frames that can come at any time.
     fn expect(&mut self, kind: u8) -> Vec<u8> {
         self.flush();
         loop {
@@ -133,7 +133,7 @@ impl Worker {
             self.stream.read_exact(&mut length).unwrap();
             let mut body = vec![0; u32::from_be_bytes(length) as usize];
             self.stream.read_exact(&mut body).unwrap();
-            if body[0] == kind || ![PING, PROBE, CLUSTER].contains(&body[0]) {
+            if body[0] == kind || ![PING, PROBE, CLUSTER, REMOVALS].contains(&body[0]) {
                 assert_eq!(body[0], kind, "{}", String::from_utf8_lossy(&body));
                 return body.split_off(1);
             }
@@ -232,40 +232,20 @@ fn a_link_needs_worker_mode_a_known_version_and_the_worker_role() {
 }
 
 #[test]
-fn a_package_older_than_0_7_0_is_refused_with_the_upgrade_step() {
+fn a_package_older_than_0_8_0_is_refused_with_the_upgrade_step() {
     let node = Node::start_with(&WORKER_MODE);
     let mut worker = Worker::upgraded(&node).0;
-    let hello = json!({"id": "worker01", "name": "web", "window": WINDOW, "revision": 6, "replay": true});
+    let hello = json!({"id": "worker01", "name": "web", "window": WINDOW, "revision": 6, "probes": true});
     worker.queue(HELLO, &[&text(&hello.to_string())]);
-    let message = r#"the worker "web" has a package older than 0.7.0: upgrade starling-worker to 0.7.0 or later"#;
+    let message = r#"the worker "web" has a package older than 0.8.0: upgrade starling-worker to 0.8.0 or later"#;
     assert_eq!(text_at(&worker.expect(ERROR), 0), message);
     assert_eq!(metric(&node, r#"starling_worker_links_ended_total{reason="outdated"}"#), 1.0);
 }
 
 #[test]
-fn a_node_sends_the_revision_and_the_worker_list_that_a_worker_of_0_7_0_needs() {
+fn a_node_sends_the_revision_that_a_worker_of_0_8_0_needs() {
     let node = Node::start_with(&WORKER_MODE);
     assert!(Worker::upgraded(&node).1.to_lowercase().contains("\r\nstarling-revision: 7\r\n"));
-    let cluster = Worker::greeted(&node, "worker01", WINDOW).expect(CLUSTER);
-    let cluster: Value = serde_json::from_str(text_at(&cluster, 0)).unwrap();
-    assert_eq!([&cluster["workers"], &cluster["revised"]], [&json!(["worker01"]); 2]);
-}
-
-#[test]
-fn the_own_sessions_of_a_worker_of_0_7_0_get_no_tokens_and_are_not_restored() {
-    let node = Node::start_with(&WORKER_MODE);
-    let mut worker = Worker::link(&node, "worker01", WINDOW);
-    let mut client = worker.connect(&node, &["a"]);
-    worker.queue(ADOPT, &[&client.conn, &text("/"), &text("AAAAAAAAAAA")]);
-    worker.queue(BROADCAST, &[&text("/"), &list(&["a"]), &list(&[]), &[0], &7_u64.to_be_bytes(), &event("numbered")]);
-    worker.flush();
-    client.receives(&["numbered"]);
-
-    let mut restored = worker.entered(&node);
-    worker.queue(ADMIT, &[&restored.conn, &text("/"), &[1], &list(&[]), &packet(r#"0{"sid":"x","pid":"y"}"#)]);
-    worker.flush();
-    assert_eq!(restored.socket.packet(), Frame::Close(Some(1001)));
-    assert_eq!(metric(&node, r#"starling_worker_dropped_total{reason="replay"}"#), 1.0);
 }
 
 #[test]

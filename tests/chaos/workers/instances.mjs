@@ -40,8 +40,7 @@ export class InstanceFleet extends Fleet {
   async startNode(node, version = this.options.current) {
     if (!this.#programs.has(version)) this.#programs.set(version, installed({ program: version.binary, tree: dirname(version.packages) }));
     this.#versions.set(node, version);
-    // 0.7.0 rejects the key `admin.open`, and its admin port is open anyway.
-    node.environment.STARLING_ADMIN__OPEN = version.binary === this.options.current.binary ? "true" : undefined;
+    node.environment.STARLING_ADMIN__OPEN = "true";
     await Promise.all([super.startNode(node, { ...version, binary: this.#programs.get(version) }), this.#linkNext(node)]);
   }
 

@@ -9,7 +9,7 @@ import { Writer } from "../../../worker/js/dist/wire/writer.js";
 
 const [HELLO, SYNC] = [65, 82];
 const REPLAY = { events: [], rooms: [], retain: [] };
-const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"], ping_interval_ms: 25_000, ping_timeout_ms: 20_000, ping_ms: 250, replay: REPLAY };
+const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"], ping_interval_ms: 25_000, ping_timeout_ms: 20_000, ping_ms: 250, replay: REPLAY, values: true };
 const w = new Writer();
 
 /** Links a worker to a node that replies to HELLO and SYNC. `script(kind, reader, socket)` gets all but SYNC. */

@@ -237,5 +237,5 @@ test("a node that is older than 0.7.0 gets no link over QUIC or TCP, and the war
   const { counts, warnings } = await meshCluster(t, 3, { revision: 6 });
   await advance(2000);
   assert.deepEqual(counts(KIND.hello), [1, 1, 0]);
-  assert.match(warnings.join(), /cannot link to node2 .*upgrade all nodes and worker packages to 0\.7\.0 first; over QUIC: the node is older/);
+  assert.match(warnings.join(), /cannot link to node2 .*upgrade all nodes and worker packages to 0\.8\.0 first; over QUIC: the node is older/);
 });

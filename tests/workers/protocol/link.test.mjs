@@ -156,14 +156,27 @@ for (const [release, headers] of [["0.1.0", ""], ["0.6.0", "Starling-Node: 1\r\n
       socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: starling-worker/1\r\n${headers}\r\n`);
     });
     t.after(() => server.close());
-    const refusal = { code: "link_refused", message: /upgrade all nodes and worker packages to 0\.7\.0 first/ };
+    const refusal = { code: "link_refused", message: /upgrade all nodes and worker packages to 0\.8\.0 first/ };
     await assert.rejects(useStarling(new Server(), { url: await listen(server) }), refusal);
     await eventually(() => isClosed);
     assert.equal(received, 0);
   });
 }
 
-test("the worker sends every field by which a node of 0.7.0 distinguishes it from an older worker", async (t) => {
+test("a node of 0.7.0 is refused at its WELCOME, with a message that names the upgrade", async (t) => {
+  const refusal = { code: "link_refused", message: /upgrade all nodes and worker packages to 0\.8\.0 first/ };
+  const server = createServer().on("upgrade", (_request, socket) => {
+    socket.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: starling-worker/1\r\nStarling-Node: 1\r\nStarling-Revision: 7\r\n\r\n");
+    socket.on("error", () => {}).on("end", () => socket.end()).once("data", () => {
+      socket.write(w.begin(1).json({ node: 1, name: "old", settings: { timings: true, reports: true } }).finish());
+      socket.write(w.begin(2).json({ nodes: [], workers: [], own: [], guarded: false, draining: false }).finish());
+    });
+  });
+  t.after(() => server.close());
+  await assert.rejects(useStarling(new Server(), { url: await listen(server) }), refusal);
+});
+
+test("the worker sends every field that a node of 0.8.0 reads", async (t) => {
   let hello;
   const seqs = [];
   const script = (kind, r, socket) => {
@@ -176,12 +189,12 @@ test("the worker sends every field by which a node of 0.7.0 distinguishes it fro
   const { io } = await scripted(t, script, { recover: true });
   for (const room of ["plain", "chat"]) io.to(room).emit("message");
   await eventually(() => seqs.length === 2);
-  const expected = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0, recover: true };
+  const expected = { pongs: true, probes: true, interest: true, seen: true, types: true, removals: true, recover: true };
   assert.deepEqual([hello, seqs], [{ ...hello, ...expected }, [0, 0]]);
   for (const key of ["backlog", "position", "visible", "peers", "partial", "profile"]) assert.ok(key in hello, key);
 });
 
-test("a request of an unknown type gets an empty response, so that a worker of 0.7.0 does not wait", async (t) => {
+test("a request of an unknown type gets an empty response, so that a worker of a later release does not wait", async (t) => {
   let response;
   const { links } = await scripted(t, (kind, r) => kind === RELAY && (response ??= [r.str(), ...argumentsOf(new Reader(r.bytes()).packet())]));
   links[0].write(w.begin(12).str("peer").nestedPacket(encodeValue({ type: "flush", request: 5 })).finish());

@@ -12,7 +12,7 @@ const { useStarling } = await import("../../../worker/js/dist/index.js");
 
 export const KIND = { hello: 65, broadcast: 73, broadcastAck: 74, publish: 78, relay: 81, sync: 82, ping: 86, syncConnection: 106, timings: 107 };
 const REPLAY = { events: [], rooms: [], retain: [] };
-const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, history: ["chat"], ping_ms: 250, ping_interval_ms: 25_000, ping_timeout_ms: 20_000, replay: REPLAY };
+const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, history: ["chat"], ping_ms: 250, ping_interval_ms: 25_000, ping_timeout_ms: 20_000, replay: REPLAY, values: true };
 export const w = new Writer();
 
 export class MockNode {

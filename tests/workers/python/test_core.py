@@ -33,6 +33,7 @@ SETTINGS = {
     "max_payload": 1_000_000,
     "ping_ms": 250,
     "carries": False,
+    "values": True,
 }
 
 

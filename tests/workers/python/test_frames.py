@@ -78,11 +78,10 @@ class Rig:
         )
 
 
-def test_hello_has_every_key_that_a_node_of_0_7_0_reads():
-    """A 0.7.0 node treats a missing key as a missing feature, and weakens the guarantees of the whole cluster."""
+def test_hello_has_every_key_that_a_node_of_0_8_0_reads():
     hello = sent(Rig(recover=True).first, HELLO)[0][1].document()
-    features = ("probes", "interest", "tolerant", "replay", "retain", "pongs", "resume", "recover")
-    constants = {"revision": 6, "seq": 0, "partial": False, **dict.fromkeys(features, True)}
+    features = ("probes", "interest", "tolerant", "removals", "seen", "pongs", "resume", "recover")
+    constants = {"partial": False, **dict.fromkeys(features, True)}
     assert {key: hello[key] for key in constants} == constants
     assert hello["backlog"] == {"after": 0, "lost": 0}
     others = "id name machine standby window number recovery_ms position visible peers profile"
@@ -92,7 +91,7 @@ def test_hello_has_every_key_that_a_node_of_0_7_0_reads():
 def test_supervised_profile_states_that_it_replays_handshakes():
     """`replays` means that the worker passes handshakes through the application's HTTP server.
 
-    Without that key, a node of 0.7.0 checks the origins itself, in the application's place.
+    Without that key, a node checks the origins itself, in the application's place.
     """
     site = SimpleNamespace(role=Role.SERVING, path="socket.io", replays=True, has_peer=False, http_port=None)
     application = Application.inspect(socketio.Server(async_mode="threading"))
@@ -106,13 +105,22 @@ def test_start_fails_on_a_node_before_0_7_0(headers):
     worker.receive(link, b"HTTP/1.1 101 OK\r\n%b\r\n" % headers)
     assert link.take_output() == b""
     worker.link_ended(link, "closed")
-    assert "upgrade all nodes to 0.7.0" in str(worker.started.exception(0))
+    assert "upgrade all nodes to 0.8.0" in str(worker.started.exception(0))
+
+
+def test_start_fails_on_a_node_of_0_7_0():
+    worker = Worker(Application.inspect(socketio.Server(async_mode="threading")), OPTIONS, None)
+    (link,) = worker.new_links()
+    settings = {key: value for key, value in SETTINGS.items() if key != "values"}
+    worker.receive(link, upgraded(1) + frame(1, document({"node": 1, "name": "gw", "settings": settings})))
+    worker.link_ended(link, "closed")
+    assert "upgrade all nodes to 0.8.0" in str(worker.started.exception(0))
 
 
 def test_carried_link_to_a_node_before_0_7_0_ends():
     link = Carrier(Rig().first, OPTIONS).dial(2, Address("127.0.0.1", 2))
     link.note(Dialed(1, 6))
-    assert link.accepted is None and "upgrade all nodes to 0.7.0" in str(link.failure)
+    assert link.accepted is None and "upgrade all nodes to 0.8.0" in str(link.failure)
 
 
 def test_each_operation_is_preceded_by_its_sequence_number_on_every_link():

@@ -81,7 +81,7 @@ async def test_cluster_refuses_a_socket_io_mount_that_only_a_test_request_reveal
 )
 async def test_worker_refuses_a_supervisor_before_0_7_0(tmp_path, variables, server):
     with instance(tmp_path, f"env {variables} {COMMANDS[server]}", SITE_UNEDITED="1") as service:
-        await service.prints("needs `starling start` of 0.7.0 or later")
+        await service.prints("needs `starling start` of 0.8.0 or later")
         assert await until(service.process.poll)
 
 

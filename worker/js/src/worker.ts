@@ -392,7 +392,7 @@ export class Worker implements Starling {
     }
     // If the node reports a join or a leave, send SEEN first, and only then update the adapter. The adapter's listeners
     // may make further joins and leaves, and the node orders only those that follow SEEN after the reported one.
-    if ("rooms" in frame && connection.link.takesSeen) connection.link.send(frames.seen(connection.conn));
+    if ("rooms" in frame) connection.link.send(frames.seen(connection.conn));
     const socket = connection.entry(frame.namespace)?.socket;
     if (!socket?.connected) return;
     if (frame.kind === "disconnected") {

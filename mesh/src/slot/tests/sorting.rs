@@ -61,15 +61,13 @@ fn positions_before_the_merged_part_stay_valid_and_later_ones_report_a_gap() {
 }
 
 #[test]
-fn a_new_link_gets_the_notices_that_a_node_of_0_7_0_needs_to_use_all_features() {
+fn a_new_link_gets_the_state_of_the_store() {
     let mut world = cluster();
     world.connect(0, 1);
     let outputs = std::iter::from_fn(|| world.nodes[0].slots.poll_output());
     let sent: Vec<Bytes> =
         outputs.filter_map(|output| if let Output::Send { frame, .. } = output { Some(frame) } else { None }).collect();
-    for notice in [Notice::AppliesRemovals, Notice::Store { failed: false }] {
-        assert!(sent.contains(&notice.encode()), "{notice:?}");
-    }
+    assert!(sent.contains(&Notice::Store { failed: false }.encode()));
 }
 
 #[test]

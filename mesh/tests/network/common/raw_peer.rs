@@ -87,7 +87,7 @@ impl RawPeer {
     /// Sends a hello as `node`, and waits for the link. Returns the connection and its control stream.
     pub(crate) fn link(&self, to: &Node, node: u16, generation: u64) -> (Connection, SendStream) {
         let connection = self.connect(to.addr);
-        let control = self.send(&connection, &frame(HELLO, &hello(1, 2, 4096, node, generation)));
+        let control = self.send(&connection, &frame(HELLO, &hello(2, 2, 4096, node, generation)));
         eventually("the peer's link", || to.linked(node, generation));
         (connection, control)
     }

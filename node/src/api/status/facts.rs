@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
-use mesh::{Member, RequestError};
+use mesh::Member;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     runtime::clock,
     state::{
         NodeState,
-        health::{Check, Condition, Report},
+        health::{Check, Condition},
         peer_call::json,
         peers::Census,
         view::running_peers,
@@ -49,8 +49,6 @@ pub(crate) struct Facts {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Reply {
     Facts(Box<NodeFacts>),
-    /// The peer or the queried node runs 0.7.0, which lacks this request.
-    Unsupported,
     Silent,
 }
 
@@ -106,29 +104,11 @@ impl NodeFacts {
 }
 
 impl Facts {
-    /// Builds the status input for a node of 0.7.0, which has no `/api/status`, from its `/readyz` response and its
-    /// cluster and worker reports.
-    pub(crate) fn of_probe(readiness: Report, cluster: ClusterReport, workers: WorkersReport) -> Facts {
-        let (peers_checks, failed): (Vec<_>, _) =
-            readiness.checks.into_iter().filter(|check| !check.ok).partition(|check| check.name == "peers");
-        let replied = cluster.members.iter().filter(|member| member.connections.is_some());
-        // The queried node is the only replying member that is absent from `links`, which lists its links to its peers.
-        let (peers, own): (Vec<_>, Vec<_>) =
-            replied.map(|it| it.node.clone()).partition(|name| cluster.links.iter().any(|link| link.node == *name));
-        let own = NodeFacts {
-            node: own.into_iter().next().unwrap_or_default(),
-            failed,
-            missing_nodes: peers_checks.into_iter().find_map(|check| check.why),
-            ..NodeFacts::default()
-        };
-        Facts { own, peers: peers.into_iter().map(|name| (name, Reply::Unsupported)).collect(), cluster, workers }
-    }
-
     /// The health report of each node that has provided one, beginning with the queried node.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &NodeFacts> {
         let peers = self.peers.iter().filter_map(|(_, reply)| match reply {
             Reply::Facts(facts) => Some(&**facts),
-            Reply::Unsupported | Reply::Silent => None,
+            Reply::Silent => None,
         });
         std::iter::once(&self.own).chain(peers)
     }
@@ -162,7 +142,6 @@ pub(super) async fn of_peers(node: &NodeState) -> Vec<(String, Reply)> {
         async move {
             match reply.await {
                 Ok(facts) => (name, Reply::Facts(facts)),
-                Err(RequestError::Refused) => (name, Reply::Unsupported),
                 Err(_) => (name, Reply::Silent),
             }
         }

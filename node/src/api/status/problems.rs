@@ -81,8 +81,7 @@ impl Severity {
             | Kind::FurtherServer
             | Kind::WorkerCrash
             | Kind::InstanceLost
-            | Kind::Exception
-            | Kind::NotExamined => Severity::Warning,
+            | Kind::Exception => Severity::Warning,
         }
     }
 }
@@ -104,8 +103,7 @@ impl Problem {
     /// Whether the metric `starling_problems` on `node` counts this problem under `kind`. A problem that a peer counts
     /// in its own metric is left out, so that an alert fires only for the affected node.
     pub(super) fn is_counted_at(&self, node: &str, kind: Kind) -> bool {
-        let is_seen_only_by_peers =
-            matches!(kind, Kind::NodeDown | Kind::LinkDown | Kind::NodeSilent | Kind::NotExamined);
+        let is_seen_only_by_peers = matches!(kind, Kind::NodeDown | Kind::LinkDown | Kind::NodeSilent);
         self.is(kind) && (is_seen_only_by_peers || self.node.as_ref().is_none_or(|concerned| concerned == node))
     }
 }
@@ -182,11 +180,6 @@ fn of_membership(Facts { cluster, peers, .. }: &Facts) -> Vec<Problem> {
     let silent: BTreeSet<&String> = cluster.silent.iter().chain(without_reply).collect();
     for node in &silent {
         add(Kind::NodeSilent, node, format!("{node} did not answer"));
-    }
-    for (node, _) in peers.iter().filter(|(node, reply)| matches!(reply, Reply::Unsupported) && !silent.contains(node))
-    {
-        let text = format!("an older release hides the problems of {node} itself: run `starling status` there");
-        add(Kind::NotExamined, node, text);
     }
     problems
 }

@@ -22,12 +22,9 @@ static SEARCHES: Semaphore = Semaphore::const_new(1);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// Searches the peer's trace of connection events; the reply is an `Excerpt`. The aliases on this variant and the
-    /// next are the names that a node of 0.7.0 sends when it filters by room.
-    #[serde(alias = "SearchRoom")]
+    /// Searches the peer's trace of connection events; the reply is an `Excerpt`.
     Search(Search),
     /// The reply is [`Polled`].
-    #[serde(alias = "PollRoom")]
     Poll(Subscription),
 }
 

@@ -147,7 +147,7 @@ fn dial() -> Frame {
 }
 
 fn hello() -> serde_json::Value {
-    json!({"id": WORKER, "window": 1 << 20, "probes": true})
+    json!({"id": WORKER, "window": 1 << 20, "removals": true})
 }
 
 #[test]

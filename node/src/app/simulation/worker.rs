@@ -224,7 +224,7 @@ impl Worker {
         ledger.note(format!("worker {} links to node {}, carried: {is_carried}", self.number, link.0));
         let Features { recover, resume, presence, .. } = self.features;
         let hello = json!({
-            "id": self.id, "window": 1 << 20, "probes": true, "resume": resume, "recover": recover,
+            "id": self.id, "window": 1 << 20, "removals": true, "resume": resume, "recover": recover,
             "recovery_ms": if recover { 120_000 } else { 0 }, "profile": {"handlers": true, "presence": presence},
             "interest": is_carried,
         });

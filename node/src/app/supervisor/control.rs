@@ -52,7 +52,7 @@ const FIRST_LINE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a process whose worker has failed waits for its siblings to fail too. They must all leave the node's port.
 const SIBLINGS_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-const TOO_OLD: &str = "the application's package starling-worker is older than 0.7.0: upgrade it";
+const TOO_OLD: &str = "the application's package starling-worker is older than 0.8.0: upgrade it";
 
 #[derive(Deserialize)]
 struct Announcement {
@@ -70,7 +70,7 @@ struct Announcement {
     #[serde(default)]
     isolates: bool,
     /// Whether the worker supports the requests `keep` and `linger`, with which it keeps serving its clients after a
-    /// reload or SIGTERM.
+    /// reload or SIGTERM. Only a package older than 0.8.0 does not.
     #[serde(default)]
     lingers: bool,
     /// Whether the application has loaded a Socket.IO adapter's package, and so may still set that adapter.
@@ -79,7 +79,6 @@ struct Announcement {
     /// How many processes the application's server, such as Gunicorn, is configured to run; 0 if unknown.
     #[serde(default)]
     processes: u32,
-    revision: Option<u32>,
     #[serde(default)]
     settings: ServerOptions,
     /// The name and the version of its Socket.IO library.
@@ -289,7 +288,7 @@ impl Control {
             pid, plain, isolates, lingers, expects_adapter, processes, settings, server, adapter, ..
         } = announcement;
         let node = &self.context;
-        let adapter = adapter.ok_or(TOO_OLD)?;
+        let adapter = adapter.filter(|_| lingers).ok_or(TOO_OLD)?;
         adapter::check(&node.settings().config, &adapter)?;
         own_processes::check(node, members, adapter.name.is_some(), processes)?;
         // Ignore the options of a server that a reload has replaced: it may restart one of its children, which
@@ -306,7 +305,8 @@ impl Control {
         };
         members.update(id, |it| {
             (it.pid, it.kind, it.expects_adapter) = (pid, kind, expects_adapter);
-            (it.options, it.adapter, it.can_linger) = (settings, Some(adapter), lingers);
+            it.options = settings;
+            it.adapter = Some(adapter);
         });
         self.divide_if_undecided(members);
         node.application.add_worker(id);
@@ -343,14 +343,15 @@ impl Control {
         }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
         let members = self.execution(&first.token)?;
-        let (id, is_revised, mut announced) = (first.worker.clone(), first.revision.is_some(), Some(first));
+        let id = first.worker.clone();
+        let mut announced = Some(first);
         let (mut requests, mut sent) = (members.requests(), Requests::default());
         loop {
             let mut text = String::new();
             if let Some(announcement) = announced.take() {
                 text = self.accept(&members, &id, announcement).unwrap_or_else(|reason| members.site().refuse(reason));
             }
-            text += &sent.advance(*requests.borrow_and_update(), is_revised);
+            text += &sent.advance(*requests.borrow_and_update());
             // A write fails only if the process has ended, which the next read reports.
             let _ = writer.write_all(text.as_bytes()).await;
             tokio::select! {

@@ -27,10 +27,8 @@ use crate::{
 const INSTANCE: &str = "NODE_APP_INSTANCE";
 /// These connect the application to its service manager, so an update does not change them.
 const MANAGER_VARIABLES: [&str; 4] = [INSTANCE, "NODE_CHANNEL_FD", "NODE_CHANNEL_SERIALIZATION_MODE", "NOTIFY_SOCKET"];
-/// The revision and the capability list that the supervisor announces to the worker package. Worker packages of 0.7.0
-/// treat the supervisor as outdated unless they get this revision and all these capabilities.
-const REVISION: &str = "2";
-const SETTINGS: &str = "own_ports,stock_fallback,auto_link,own_options,placement";
+/// The worker packages refuse to run without this setting, which a supervisor older than 0.7.0 lacks.
+const SETTINGS: &str = "placement";
 
 /// What a deploy can change.
 #[derive(Clone)]
@@ -195,7 +193,7 @@ impl Environment {
 fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     let need = if facts::feature_that_needs_a_worker(config).is_some() { ",needs_worker" } else { "" };
     let limit = if own_processes::is_undecided(config) { ",one_process" } else { "" };
-    command.env("STARLING_RUN_REVISION", REVISION).env("STARLING_RUN_SETTINGS", format!("{SETTINGS}{need}{limit}"));
+    command.env("STARLING_RUN_SETTINGS", format!("{SETTINGS}{need}{limit}"));
     command.env("STARLING_RUN_LOCAL_SERVERS", launch.local_servers.join(","));
     command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
 }
@@ -263,13 +261,8 @@ mod tests {
     }
 
     #[test]
-    fn a_process_gets_the_revision_that_the_packages_of_0_7_0_read() {
-        assert_eq!(variable(1, "STARLING_RUN_REVISION"), "2");
-    }
-
-    #[test]
     fn a_process_gets_all_settings_that_the_packages_of_0_7_0_read() {
-        let settings = "own_ports,stock_fallback,auto_link,own_options,placement";
+        let settings = "placement";
         assert_eq!(variable(1, "STARLING_RUN_SETTINGS"), format!("{settings},one_process"));
         assert_eq!(variable(2, "STARLING_RUN_SETTINGS"), format!("{settings},needs_worker"));
     }

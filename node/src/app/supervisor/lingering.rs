@@ -43,7 +43,6 @@ const EMPTY_TIME: Duration = Duration::from_secs(10);
 /// restart of a crashed process.
 const ALONE_TIME: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-pub(super) const TOO_OLD: &str = "the application's package starling-worker is too old to linger";
 
 /// A process that a reload has replaced.
 struct Predecessor<'a> {
@@ -143,9 +142,7 @@ fn occasion(node: &Context) -> Occasion {
 pub(super) async fn before_stop(node: &Context, control: &Control) -> ! {
     node.application.lingering().before_stop().cancelled().await;
     node.health.set(Condition::Lingering, true);
-    let reason = if !control.running().iter().all(|members| members.can_linger()) {
-        TOO_OLD
-    } else if !has_ready_peer(node) {
+    let reason = if !has_ready_peer(node) {
         "no other instance of its cluster is ready"
     } else {
         linger_as_instance(node, control).await

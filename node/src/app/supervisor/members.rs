@@ -33,7 +33,6 @@ pub(super) struct Member {
     /// The worker's reply to the control request `settle`: whether it is ready for its stop signal.
     pub(super) settled: Option<bool>,
     pub(super) drained: bool,
-    pub(super) can_linger: bool,
     /// The numbers of clients and `workers.route_by` keys that the worker last reported. A worker reports them while it
     /// serves its remaining clients before a stop.
     pub(super) load: Option<Load>,
@@ -117,8 +116,7 @@ pub(super) struct Requests {
 
 impl Requests {
     /// Returns the control lines that change a worker's state from `self` to `wanted`, and stores `wanted`.
-    /// `is_revised` is false for the Python package of 0.7.0, which understands `drain` only with one number.
-    pub(super) fn advance(&mut self, wanted: Requests, is_revised: bool) -> String {
+    pub(super) fn advance(&mut self, wanted: Requests) -> String {
         let sent = std::mem::replace(self, wanted);
         let Settle { responses, needs_handler, .. } = wanted.settle;
         let [was_isolated, is_isolated] =
@@ -131,10 +129,10 @@ impl Requests {
             (wanted.is_leaving != sent.is_leaving, format!("leaving {}\n", u8::from(wanted.is_leaving))),
             (wanted.settle != sent.settle, format!("settle {} {}\n", responses.as_millis(), u8::from(needs_handler))),
         ];
-        let drain = wanted.drain.filter(|_| wanted.drain != sent.drain).map(|Drain { window, responses }| {
-            let responses = if is_revised { format!(" {}", responses.as_millis()) } else { String::new() };
-            format!("drain {}{responses}\n", window.as_millis())
-        });
+        let drain = wanted
+            .drain
+            .filter(|_| wanted.drain != sent.drain)
+            .map(|Drain { window, responses }| format!("drain {} {}\n", window.as_millis(), responses.as_millis()));
         lines.into_iter().filter(|(is_new, _)| *is_new).map(|(_, line)| line).chain(drain).collect()
     }
 }
@@ -236,10 +234,6 @@ impl Members {
         self.requests.send_modify(|requests| requests.is_isolated = is_isolated);
     }
 
-    pub(super) fn can_linger(&self) -> bool {
-        self.by_id.borrow().values().all(|member| member.can_linger)
-    }
-
     pub(super) fn linger(&self, linger: Linger) {
         self.requests.send_if_modified(|requests| std::mem::replace(&mut requests.linger, linger) != linger);
     }
@@ -287,7 +281,6 @@ mod tests {
         members.isolate(true);
         members.drain(Drain { window: Duration::from_secs(5), responses: Duration::from_secs(2) });
         let (wanted, mut sent) = (*members.requests().borrow(), Requests::default());
-        assert_eq!([sent.advance(wanted, true), sent.advance(wanted, true)], ["isolate 1\ndrain 5000 2000\n", ""]);
-        assert_eq!(Requests::default().advance(wanted, false), "isolate 1\ndrain 5000\n");
+        assert_eq!([sent.advance(wanted), sent.advance(wanted)], ["isolate 1\ndrain 5000 2000\n", ""]);
     }
 }

@@ -18,7 +18,7 @@ use super::{
     exclusive::Holdings,
     execution::{Execution, Occasion},
     group::Processes,
-    lingering::{Predecessors, TOO_OLD},
+    lingering::Predecessors,
     members::{Linger, Member},
     output::Output,
     preload,
@@ -167,9 +167,6 @@ impl<'s, 'a> Replacement<'s, 'a> {
         }
         let (holdings, old_workers) = (self.holdings(old).await?, old.workers());
         let may_linger = !self.options.linger.is_zero() && !old_workers.members().all().is_empty();
-        if may_linger && !old_workers.members().can_linger() {
-            return Err(Failure::new(format!("{TOO_OLD}: deploy a newer one with `starling reload --linger 0s`")));
-        }
         let mut new = self.start(true)?;
         old_workers.linger(if may_linger { Linger::Soon } else { Linger::No });
         let candidate = Candidate::of(&new);

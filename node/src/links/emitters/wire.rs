@@ -60,7 +60,7 @@ pub(super) struct Origin {
     pub(super) node: u16,
     pub(super) stamp: Stamp,
     /// The position of the last bulk join, leave or disconnect of each other worker and emitter feed. The batch must
-    /// wait for those. A node of release 0.7.0 lists none.
+    /// wait for those.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) removals: Stamp,
 }

@@ -33,6 +33,5 @@ label! {
         WorkerCrash = "worker_crash", "A worker has recently crashed, hung or become unreachable.";
         InstanceLost = "instance_lost", "An instance has recently crashed or become unreachable.";
         Exception = "exception", "A handler has recently raised an exception.";
-        NotExamined = "not_examined", "An older release hides a node's own problems.";
     }
 }

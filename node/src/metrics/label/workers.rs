@@ -8,7 +8,7 @@ label! {
         Closed = "closed", "The worker closed the link, or the connection broke.";
         Timeout = "timeout", "The worker was silent for `workers.timeout`.";
         Malformed = "malformed", "The worker broke the protocol, or serves another Socket.IO path than the others.";
-        Outdated = "outdated", "The worker's package is older than 0.7.0.";
+        Outdated = "outdated", "The worker's package is older than 0.8.0.";
         Overflow = "overflow", "The worker read too slowly, and the link's queue overflowed.";
         Replaced = "replaced", "The same worker opened another link.";
         Shutdown = "shutdown", "The node shut down.";
@@ -40,7 +40,6 @@ label! {
         Packet = "packet", "A client's packet, because its worker was gone or it had just left the namespace.";
         Ack = "ack", "An ack, because too many were outstanding, or its worker's link was congested or gone.";
         Encoding = "encoding", "A worker's packet that could not be converted for its client's parser.";
-        Replay = "replay", "A connection whose worker restored a session that the cluster does not hold.";
         Relay = "relay", "A message between workers that did not fit into its receiver's queue.";
     }
 }

@@ -2,26 +2,17 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::engine::session::CloseReason;
-
 use super::{
     host::Host,
     recovery::restorer::Restorer,
-    sockets::{admission::Admission, closing::close, tracker::Tracker},
+    sockets::{admission::Admission, tracker::Tracker},
 };
 use crate::{
     formats::conn_key::ConnKey,
-    logging::log_limit::warn_limited,
-    metrics::WorkerDrop,
     worker::{command::Admit, event::Event, link::Link},
 };
 
 pub(super) fn handle(gateway: &mut impl Host, key: ConnKey, link: &Arc<Link>, admit: Admit, now: Instant) {
-    if admit.is_from_memory {
-        gateway.env().context.metrics.worker_dropped.of(WorkerDrop::Replay).inc();
-        warn_limited!("closing a connection whose session only its worker holds: upgrade all workers to 0.7.0");
-        return close(gateway, key, CloseReason::Rebalanced, now);
-    }
     link.admissions().note_admitted(gateway.env().context.workers.admissions());
     let (connections, namespace) = (&mut gateway.workers_mut().connections, &admit.namespace);
     if let Some(offered) = connections.moves_mut().take_offer(key, namespace) {

@@ -30,7 +30,7 @@ fn samples() -> Vec<Vec<u8>> {
     let (word, long, root, event) = (&7_u32.to_be_bytes(), &7_u64.to_be_bytes(), &text("/"), &packet(r#"2["a"]"#, &[]));
     let (rooms, target) = (&list(&["a", "b"]), &[text("/"), list(&["a"]), list(&["b"])].concat());
     vec![
-        body(65, &[&text(r#"{"id":"abcdEF12","window":1,"probes":true,"later":true}"#)]),
+        body(65, &[&text(r#"{"id":"abcdEF12","window":1,"removals":true,"later":true}"#)]),
         body(66, &[long, &text(r#"{"headers":[["set-cookie","a=b"]]}"#)]),
         body(67, &[long, &text(r#"{"status":403,"headers":[],"body":"no"}"#)]),
         body(68, &[long, &[0], &packet(r#"51-/chat,3["a",{"_placeholder":true,"num":0}]"#, &["data"])]),

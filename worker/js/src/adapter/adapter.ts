@@ -29,10 +29,7 @@ import type { Peers } from "./peers.js";
 import { unwatched } from "./room_reads.js";
 import { flagsOf, spellingsOf } from "./rooms.js";
 
-/**
- * A query to the other workers. `typed` repeats the room names with their types (number or text). A worker of 0.7.0
- * neither sends nor reads `typed`.
- */
+/** A query to the other workers. `typed` repeats the room names with their types (number or text). */
 type Query = Target & { typed?: Pick<Target, "rooms" | "except">; roomsOnly?: boolean };
 
 export interface Services {

@@ -81,7 +81,7 @@ export class Broadcaster {
    */
   retain(target: Target, isValue: boolean, packet: Packet): void {
     const link = (this.#submitter ??= this.#chooseSubmitter());
-    if (link?.takesValues) link.send(frames.retain(target, isValue, packet));
+    link?.send(frames.retain(target, isValue, packet));
   }
 
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {

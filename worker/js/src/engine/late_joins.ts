@@ -37,7 +37,7 @@ export function announceJoin(connection: Connection, namespace: string, room: st
   const { link, conn, work } = connection;
   const age = performance.now() - (Handler.current?.since ?? -Infinity);
   const handler = age < HANDLER_MS ? Handler.current : undefined;
-  const isOwn = link.takesValues && handler?.owner === work;
+  const isOwn = handler?.owner === work;
   link.send(frames.awaitReplay(conn, namespace, room ?? "", isOwn ? Math.floor(age) : 0));
   let wait = unsettled.get(work);
   if (!wait) {

@@ -17,11 +17,9 @@ export function forgetUntyped(socket: Socket, room: unknown): void {
   namesBySocket.get(socket)?.delete(nameOf(room));
 }
 
-/** Whether the socket's node distinguishes this room by type, as 7 from "7". A node of 0.7.0 never does. */
+/** Whether the socket's node distinguishes this room by type, as 7 from "7". */
 export function isTyped(socket: Socket, room: unknown): boolean {
-  if (typeOf(room) === undefined) return false;
-  const { link } = socket.conn as { link?: { hasTypes: boolean } };
-  return link?.hasTypes !== false && !namesBySocket.get(socket)?.has(nameOf(room));
+  return typeOf(room) !== undefined && !namesBySocket.get(socket)?.has(nameOf(room));
 }
 
 /** Encodes the rooms for a frame to the socket's node, with their types where that node uses them. */

@@ -415,10 +415,6 @@ export class Cluster {
       // Take the ping settings only from the node that started this process, if it is known. Another node may still be
       // starting, and may not have adopted the application's settings yet.
       if ((this.#ownNodeName ?? link.name) === link.name) this.absences.configure(frame.body.settings);
-      link.ordersRemovals = Boolean(frame.body.settings.removals);
-      link.takesSeen = Boolean(frame.body.settings.seen);
-      link.hasTypes = Boolean(frame.body.settings.types);
-      link.takesValues = Boolean(frame.body.settings.values);
       if (frame.body.settings.carries && !link.isCarried && !this.home) link.startCarrying();
       this.#fanout = new Fanout(this.links);
       this.#handler.welcome(link, frame.body.settings);
@@ -457,7 +453,7 @@ export class Cluster {
     link.draining = draining;
     link.isToOwnNode = own.includes(this.#handler.hello().id);
     const share = link.isToOwnNode ? this.#shareIfHeld : this.#shareRemoval;
-    link.shareRemoval = link.ordersRemovals && nodes.length > 1 ? share : undefined;
+    link.shareRemoval = nodes.length > 1 ? share : undefined;
     this.#guarded ||= guarded;
     this.#lastWorkers = [...this.workers];
     view.settle?.();

@@ -20,6 +20,7 @@ import { Carrier } from "./carrier.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
 import { Output } from "./output.js";
+import { TOO_OLD } from "./revision.js";
 import { endBudget, hasTime } from "./time_budget.js";
 import { Timings } from "./timings.js";
 import type { Transport } from "./transport.js";
@@ -70,26 +71,11 @@ export class Link {
   name: string;
   /** Whether the node is shutting down. */
   draining = false;
-  /**
-   * Whether the node supports SEEN, with which a worker confirms a join or a leave that the node has reported, and
-   * (`hasTypes`) whether it distinguishes the room 7 from the room "7". A node of 0.7.0 does neither.
-   */
-  takesSeen = false;
-  hasTypes = false;
-  /**
-   * Whether the node supports the frames for retained events: RETAIN and AWAIT_REPLAY_SINCE. A node of 0.7.0 does not.
-   */
-  takesValues = false;
-  /**
-   * Whether the node delays an operation until it has applied the bulk joins, leaves and disconnects that the preceding
-   * AFTER frame lists. A node of 0.7.0 does not.
-   */
-  ordersRemovals = false;
   /** Whether this link leads to the node that has started this worker process. */
   isToOwnNode = false;
   /**
    * Call this after a socket's join, leave or disconnect, so that no event of another worker or emitter overtakes the
-   * change. Undefined if the cluster has one node, or if `ordersRemovals` is false.
+   * change. Undefined if the cluster has one node.
    */
   shareRemoval: ((namespace: string, id: string) => void) | undefined;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
@@ -430,14 +416,16 @@ export class Link {
   }
 
   #decode(): NodeFrame | undefined {
-    if (this.#failure?.code === "protocol_error") return undefined;
+    if (this.#failure?.code === "protocol_error" || this.#failure?.code === "link_refused") return undefined;
     try {
       const reader = this.#splitter.next();
-      return reader && decodeFrame(reader);
+      const frame = reader && decodeFrame(reader);
+      if (frame?.kind !== "welcome" || frame.body.settings.values) return frame;
+      this.fail("link_refused", TOO_OLD);
     } catch (error) {
       this.fail("protocol_error", messageOf(error));
-      return undefined;
     }
+    return undefined;
   }
 
   #handle(frame: NodeFrame): boolean {

@@ -11,8 +11,8 @@ import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
 /**
- * The revision of the control protocol that the worker announces. Without it, a supervisor of 0.7.0 sends only the
- * messages `accepted` and `drain`.
+ * The revision of the control protocol that the worker announces. Without it, a supervisor of 0.8.0 omits the
+ * second number of `drain`.
  */
 const REVISION = 2;
 const RECEIVED_TICKS = 4;

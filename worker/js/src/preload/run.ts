@@ -43,14 +43,8 @@ export interface Run {
   isStartingWorker?: boolean;
   /** Present if other processes have clients that this one's first operations concern. */
   early?: EarlyOperations;
-  /**
-   * The one Socket.IO server of this process that is a worker. `dismiss` ends its connection to the supervisor.
-   *
-   * `reportsLink` exists for the preload script of 0.7.0, which may run with this version bundled into the application.
-   * Only if the flag is set does that script delay the application's operations until the worker has connected to its
-   * node.
-   */
-  takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink: true; dismiss?(): void };
+  /** The one Socket.IO server of this process that is a worker. `dismiss` ends its connection to the supervisor. */
+  takeover?: { io: Server; worker: Worker; options: StarlingOptions; dismiss?(): void };
 }
 
 /**

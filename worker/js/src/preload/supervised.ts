@@ -52,7 +52,7 @@ export function supervised(
     },
   };
   const worker = build(io, options);
-  run.takeover = { io, worker, options, reportsLink: true };
+  run.takeover = { io, worker, options };
   // The processes that the application starts from now on are its jobs.
   delete process.env.STARLING_RUN;
   worker.adapters.watch((use) => {

@@ -3,7 +3,7 @@
 // Invariant: this file imports nothing, and also runs on Node.js 12.
 
 const TOO_OLD =
-  "error: this starling-worker needs `starling start` of version 0.7.0 or later: upgrade Starling, and replace " +
+  "error: this starling-worker needs `starling start` of version 0.8.0 or later: upgrade Starling, and replace " +
   "`starling run` with `starling start`";
 
 export function refuseOldSupervisor(): void {

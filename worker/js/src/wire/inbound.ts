@@ -17,17 +17,8 @@ export interface NodeSettings {
   recovery_window_ms?: number;
   /** The interval of the node's PING on this link. */
   ping_ms: number;
-  /** Whether the node supports SEEN, with which a worker confirms a join or a leave that the node has reported. */
-  seen?: boolean;
-  /** Whether the node distinguishes the room 7 from the room "7". */
-  types?: boolean;
-  /** Whether the node supports the frames for retained events: RETAIN and AWAIT_REPLAY_SINCE. */
+  /** Absent only from a node that is older than 0.8.0. */
   values?: boolean;
-  /**
-   * Whether the node delays an operation until it has applied the bulk joins, leaves and disconnects that the preceding
-   * AFTER frame lists.
-   */
-  removals?: boolean;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
 }

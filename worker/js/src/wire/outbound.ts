@@ -11,8 +11,7 @@ export const RESUBMIT = 8;
 export const FOR_REPLAY = 16;
 /**
  * The frame flags for a broadcast to a single room such as 7: `n` if the room is a number, and `t` if it is the text
- * "7". Other combinations of room types travel as an extra entry in `except`. These two do not, because a node of 0.7.0
- * would not store an event with such an entry for replay.
+ * "7". Other combinations of room types travel as an extra entry in `except`.
  */
 const TYPE_FLAGS: Record<string, number> = { n: 32, t: 64 };
 /** The flag of `admit` for a socket whose session the nodes store for recovery. */
@@ -22,12 +21,9 @@ export const WITH_HOME = 2;
 /** The flags of `report`. */
 const REPORT_FLAGS = { withdrawn: 0, quiet: 1, busy: 4 };
 const WITH_STATE = 2;
-/** The HELLO fields with constant values. A node of 0.7.0 treats a worker that omits one as an older version. */
-const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
-/**
- * The only value sent in the `seq` field of BROADCAST and PUBLISH. With any other, a node of 0.7.0 would append an
- * extra argument to the event.
- */
+/** The HELLO fields with constant values. They name the features of this package. */
+const CONSTANT_KEYS = { pongs: true, probes: true, interest: true, seen: true, types: true, removals: true };
+/** The value of the unused field `seq` of BROADCAST and PUBLISH. */
 const NO_SEQ = 0;
 /** The type code of the AFTER frame, which lists the other workers' bulk operations that a node must apply first. */
 export const AFTER = 119;
@@ -137,7 +133,7 @@ export const frames = {
   hello: (hello: Hello & LinkHistory) =>
     w
       .begin(65)
-      .json({ ...hello, ...CONSTANT_KEYS, seen: true, types: true, removals: true })
+      .json({ ...hello, ...CONSTANT_KEYS })
       .finish(),
   accept: (conn: number, headers: Headers, findings?: Findings) =>
     w.begin(66).u64(conn).json({ headers, findings }).finish(),

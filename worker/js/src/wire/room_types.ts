@@ -1,6 +1,6 @@
 // Encodes whether a room such as 7 is a number or text. socket.io distinguishes them, but a node gives both one name.
 //
-// A name without a type, as from the HTTP API or a worker of 0.7.0, stands for both.
+// A name without a type, as from the HTTP API, stands for both.
 
 import type { Target } from "./outbound.js";
 import { nameOf, namesOf, roomsNamed } from "./room_names.js";

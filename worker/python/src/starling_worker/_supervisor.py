@@ -22,8 +22,8 @@ from ._wire.fields import Json
 from ._worker import Worker
 
 _REPORT_SECONDS = 1
-# The revision of the control protocol that the worker announces. Without it, a supervisor of 0.7.0 sends only the
-# messages `accepted` and `drain`.
+# The revision of the control protocol that the worker announces. Without it, a supervisor of 0.8.0 omits the
+# second number of `drain`.
 _REVISION = 2
 _SERVERS = ("aiohttp", "asyncio", "gunicorn", "starling_worker", "uvicorn", "uvicorn_worker", "uvloop", "werkzeug")
 _SETTLE_SECONDS = 5

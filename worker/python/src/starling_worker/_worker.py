@@ -41,6 +41,7 @@ from ._link.links import Links
 from ._link.queries import Queries
 from ._link.requests import new_future
 from ._link.seeds import SeedFailures
+from ._link.upgrade import TOO_OLD
 from ._session import users
 from ._session.sockets import Sockets
 from ._wire import outgoing
@@ -493,9 +494,9 @@ class Worker:
         return []
 
     def _welcome(self, link: Link, details: Json) -> None:
-        link.node, link.takes_seen = details["node"], bool(details["settings"].get("seen"))
-        link.orders_removals = bool(details["settings"].get("removals"))
-        link.takes_values = bool(details["settings"].get("values"))
+        if "values" not in details["settings"]:
+            raise StarlingError("link_refused", TOO_OLD)
+        link.node = details["node"]
         self._dialing.on_welcome(link, details["settings"])
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.

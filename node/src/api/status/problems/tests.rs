@@ -93,19 +93,3 @@ fn the_metric_leaves_out_what_a_peer_counts_itself() {
     assert_eq!([Some("a"), Some("b"), None].map(|node| is_counted(Kind::BridgeDown, node)), [true, false, true]);
     assert!(is_counted(Kind::NodeDown, Some("b")));
 }
-
-#[test]
-fn the_problems_of_a_node_of_0_7_0_are_derived_from_its_readiness_probe() {
-    let Facts { cluster, workers, .. } = serde_json::from_value(healthy()).unwrap();
-    let readiness = json!({"ok": false, "checks": [
-        {"name": "listening", "ok": true},
-        {"name": "application", "ok": false, "why": "a process of the application keeps crashing"},
-        {"name": "peers", "ok": false, "why": "only 3 of 4 nodes are present"},
-    ]});
-    let problems = list(&Facts::of_probe(serde_json::from_value(readiness).unwrap(), cluster, workers));
-    let found = Vec::from_iter(problems.iter().map(|it| (&*it.kind, it.node.as_deref().unwrap())));
-    assert_eq!(
-        found,
-        [("nodes_missing", "a"), ("application_down", "a"), ("not_examined", "b"), ("not_examined", "c")]
-    );
-}

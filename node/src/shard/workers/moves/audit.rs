@@ -99,8 +99,7 @@ pub(crate) async fn heads(context: &Context, node: NodeId) -> Result<Vec<Head>, 
     let sent_us = clock::wall_us();
     let (peer_us, heads) = context.peer_call(KIND, &json(&Request::Heads), TIMEOUT).query(node).await?;
     context.workers.clocks().note(node, peer_us, sent_us..clock::wall_us());
-    // Also synchronize the clock that orders retained events. Ignore a failure, because version 0.7.0 refuses this
-    // request.
+    // Also synchronize the clock that orders retained events. After a failure, the next round does that.
     if !context.settings().config.replay.retain.is_empty()
         && let Ok(time_us) = context.peer_call(KIND, &json(&Request::Time), TIMEOUT).query(node).await
     {
@@ -120,9 +119,7 @@ pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reach
 pub(crate) async fn last_removals(context: &Context) -> Option<Stamp> {
     let call = context.peer_call(KIND, &json(&Request::LastRemovals), TIMEOUT / 2);
     let replies = join_all(context.live_peers().into_iter().map(|node| call.query::<Stamp>(node))).await;
-    // A refusal counts as a reply, because nodes of version 0.7.0 do not know this request.
-    let has_replied = |reply: &Result<_, _>| matches!(reply, Ok(_) | Err(RequestError::Refused));
-    replies.iter().any(has_replied).then(|| replies.into_iter().flatten().flatten().collect())
+    replies.iter().any(Result::is_ok).then(|| replies.into_iter().flatten().flatten().collect())
 }
 
 /// Requests from `node` the bulk joins, leaves and disconnects that the worker or emitter `sender` issued after

@@ -50,7 +50,7 @@ def _is_idle_close(outcome: object) -> bool:
 
 
 def _failure(status: int, reply: Json) -> StarlingError:
-    reason = (status != 404 and reply.get("message")) or "this is not the admin address of a node of 0.7.0 or later"
+    reason = (status != 404 and reply.get("message")) or "this is not the admin address of a Starling node"
     kind = _Refusal if status < 500 and status != 429 else StarlingError
     return kind(reply.get("code", "refused"), f"HTTP {status}: {reason}")
 

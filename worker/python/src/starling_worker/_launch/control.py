@@ -98,7 +98,7 @@ def object_to(reason: str) -> None:
 
 def refuse_supervisor(_socketio: object) -> NoReturn:
     note_respawning_parent()
-    refuse("this starling-worker needs `starling start` of 0.7.0 or later: upgrade Starling, and use that command")
+    refuse("this starling-worker needs `starling start` of 0.8.0 or later: upgrade Starling, and use that command")
 
 
 def place(server: Facts) -> Verdict:

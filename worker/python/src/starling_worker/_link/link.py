@@ -59,18 +59,7 @@ class Link:
         self.resumes = options.resume
         self.recovers = options.recover
         self.draining = False
-        self.takes_seen = False
         self.has_had_clients = False
-        self.orders_removals = False
-        """Whether the node can delay an operation until it has applied other workers' joins, leaves and disconnects.
-
-        The worker lists those bulk operations in an `AFTER` frame. A node of 0.7.0 does not support this.
-        """
-        self.takes_values = False
-        """Whether the node supports `RETAIN` and `AWAIT_REPLAY_SINCE`, for retained events.
-
-        A node of 0.7.0 does not.
-        """
         self.is_to_own_node = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()

@@ -96,11 +96,7 @@ class Links:
             "interest": True,
             "removals": True,
             "tolerant": True,
-            "replay": True,
-            "retain": True,
-            "seq": 0,
             "number": self._published,
-            "revision": 6,
             "resume": self._options.resume,
             "recover": self._options.recover,
             "recovery_ms": round(self._options.recovery_window * 1000) if self._options.recover else 0,
@@ -252,7 +248,7 @@ class Links:
     def stamp_leave(self, link: Link) -> None:
         """Makes another instance's node apply the next leave after the bulk joins that this worker knows of."""
         # Unless a stamp is due, an earlier one has listed those joins on every link.
-        if self.removals.is_stamp_due and link.orders_removals and not link.is_to_own_node:
+        if self.removals.is_stamp_due and not link.is_to_own_node:
             link.send(self.removals.whole_stamp())
 
     def share_removal(self, link: Link, namespace: str, sid: str) -> None:
@@ -264,7 +260,7 @@ class Links:
         # Send nothing if the socket is on the node that started this process, which applies the change before other
         # workers can react to it. The exception is when that node may still be storing a broadcast of this worker.
         may_be_late = not link.is_to_own_node or time.monotonic() - self._published_at < _HELD_SECONDS
-        if may_be_late and link.orders_removals and len(self._members) > 1:
+        if may_be_late and len(self._members) > 1:
             self.send_park(outgoing.leave_nothing(Target(namespace, [sid]), outgoing.OWN_SOCKETS))
 
     def send_park(self, frame: bytes) -> None:
@@ -290,7 +286,7 @@ class Links:
 
         With `is_value`, `packet` becomes the retained event; otherwise the node deletes the current one.
         """
-        if (link := self._choose_submitter()) and link.takes_values:
+        if link := self._choose_submitter():
             link.send(outgoing.retain(to, outgoing.FOR_REPLAY if is_value else 0, packet))
 
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck, from_all: bool = False) -> None:

@@ -8,6 +8,7 @@ from .._base.options import Address
 
 _MAX_RESPONSE = 64 << 10
 _OLDEST_REVISION = 7
+TOO_OLD = "the node is older than 0.8.0: upgrade all nodes to 0.8.0 first"
 
 
 class Accepted(NamedTuple):
@@ -32,7 +33,7 @@ class Refused(StarlingError):
 
 def check_revision(revision: int) -> None:
     if revision < _OLDEST_REVISION:
-        raise StarlingError("link_refused", "the node is older than 0.7.0: upgrade all nodes to 0.7.0 first")
+        raise StarlingError("link_refused", TOO_OLD)
 
 
 def request(address: Address, key: str | None) -> bytes:

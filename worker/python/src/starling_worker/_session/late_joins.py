@@ -35,7 +35,7 @@ class LateJoins:
         if not early and (room == socket.sid or not self._rules.replays(room)):
             return
         link, handler, now = connection.link, recent_handler(), time.monotonic()
-        age = now - handler.start if handler and handler.eio_sid == connection.eio_sid and link.takes_values else 0
+        age = now - handler.start if handler and handler.eio_sid == connection.eio_sid else 0
         link.send(outgoing.await_replay(connection.conn, socket.namespace, room or "", early, int(age * 1000)))
         connection.last_join = now
         joiners = self._unsettled.setdefault(connection, {})

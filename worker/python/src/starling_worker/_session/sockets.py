@@ -256,8 +256,7 @@ class Sockets:
 
     def apply(self, connection: Connection, change: Membership) -> None:
         """Records a join or leave that another worker or the HTTP API has made on the node."""
-        if connection.link.takes_seen:
-            connection.link.send(outgoing.seen(connection.conn))
+        connection.link.send(outgoing.seen(connection.conn))
         socket = connection.sockets.get(change.namespace)
         if socket is None:
             return
@@ -408,7 +407,7 @@ class Sockets:
                 self.recovery.write(socket, packet)
         later, socket.later_events = socket.later_events, ()
         for waiting, packet in later:
-            if waiting and connection.link.takes_values:
+            if waiting:
                 connection.link.send(outgoing.write_broadcast(connection.conn, packet, waiting))
             else:
                 self.recovery.write(socket, packet, has_ack=waiting is None)
