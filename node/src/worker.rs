@@ -25,6 +25,7 @@
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `reports` | Snapshots of connected sessions, for recovery if a worker and its node are lost together |
 //! | `replay` | The names of the events that are stored for a replay |
+//! | `page_rooms` | The rooms that each page has had, which have no replay after its next connect |
 //! | `retained`, `values` | Which event names `replay.retain` covers, and how a room's latest event of each is stored |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `room_types` | Keeps the room named by the number 7 apart from the room named by the string "7" |
@@ -61,6 +62,7 @@ pub(crate) mod notices;
 mod output;
 pub(crate) mod pacing;
 pub(crate) mod packet;
+pub(crate) mod page_rooms;
 mod placement;
 pub(crate) mod profile;
 pub(crate) mod progress;

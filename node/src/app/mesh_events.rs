@@ -48,6 +48,7 @@ use crate::{
         workers::{
             moves::audit,
             recovery::{journals, reporting},
+            sockets::pages,
         },
     },
     state::{
@@ -178,6 +179,7 @@ impl Peers {
                     usage::KIND => usage::reply(&self.context, update),
                     machines::KIND => machines::reply(&self.context),
                     reporting::KIND => reporting::reply(&self.context, update),
+                    pages::KIND => pages::reply(&self.context, update),
                     baseline::KIND => baseline::reply(&self.context),
                     distance::KIND => distance::reply(&self.context),
                     relays::KIND => Some(relays::reply(&self.context)),

@@ -6,8 +6,12 @@
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::{Deserializer as _, MapAccess, Visitor};
+use serde::{
+    Deserialize, Serialize,
+    de::{Deserializer as _, MapAccess, Visitor},
+};
 use serde_json::{Value, value::RawValue};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{envelope, head::Head};
 use crate::runtime::random;
@@ -23,12 +27,22 @@ pub(crate) fn generate() -> String {
     format!("{:012x}{MARK}", random::unique() & 0xffff_ffff_ffff)
 }
 
+/// Identifies a marked pid in a node's tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct PidHash(u64);
+
+impl PidHash {
+    pub(crate) fn of(pid: &str) -> PidHash {
+        PidHash(xxh3_64(pid.as_bytes()))
+    }
+}
+
 /// The `pid` in the `auth` of a CONNECT.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Presented {
     Nothing,
     /// A marked pid, with the rest of `auth` if there is any.
-    Marked(Option<String>),
+    Marked(PidHash, Option<String>),
     /// The id of a session, or a field of the application.
     Other,
 }
@@ -41,10 +55,11 @@ impl Presented {
         if !pid.strip_suffix('"').is_some_and(|pid| pid.ends_with(MARK)) {
             return Presented::Other;
         }
+        let pid = PidHash::of(pid.trim_matches('"'));
         // An `offset` that is no string is the application's own.
         fields.retain(|(name, value)| name != "pid" && !(name == "offset" && value.starts_with('"')));
         let rest = Vec::from_iter(fields.into_iter().map(|(name, value)| format!("{}:{value}", Value::String(name))));
-        Presented::Marked((!rest.is_empty()).then(|| format!("{{{}}}", rest.join(","))))
+        Presented::Marked(pid, (!rest.is_empty()).then(|| format!("{{{}}}", rest.join(","))))
     }
 }
 
@@ -93,14 +108,19 @@ mod tests {
 
     #[test]
     fn the_pid_of_version_0_6_0_is_recognized() {
-        assert_eq!(Presented::of(Some(r#"{"pid":"5c0e71b39a42replayBacQ"}"#)), Presented::Marked(None));
+        let expected = Presented::Marked(PidHash::of("5c0e71b39a42replayBacQ"), None);
+        assert_eq!(Presented::of(Some(r#"{"pid":"5c0e71b39a42replayBacQ"}"#)), expected);
     }
 
     #[test]
     fn the_other_fields_of_auth_keep_their_order_and_their_text() {
-        let of = |rest: &str| Presented::of(Some(&format!(r#"{{"pid":"{}"{rest}}}"#, generate())));
-        assert_eq!(of(r#","offset":"\ud83d""#), Presented::Marked(None));
-        assert_eq!(of(r#","z":1e400,"offset":"","a":1.0"#), Presented::Marked(Some(r#"{"z":1e400,"a":1.0}"#.into())));
+        let pid = generate();
+        let of = |rest: &str| Presented::of(Some(&format!(r#"{{"pid":"{pid}"{rest}}}"#)));
+        assert_eq!(of(r#","offset":"\ud83d""#), Presented::Marked(PidHash::of(&pid), None));
+        assert_eq!(
+            of(r#","z":1e400,"offset":"","a":1.0"#),
+            Presented::Marked(PidHash::of(&pid), Some(r#"{"z":1e400,"a":1.0}"#.into()))
+        );
         assert_eq!(Presented::of(Some(r#"{"user":{"pid":1}}"#)), Presented::Nothing);
         assert_eq!(Presented::of(Some(r#"{"pid":1}"#)), Presented::Other);
     }

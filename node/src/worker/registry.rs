@@ -23,6 +23,7 @@ use super::{
     journal::Journal,
     link::{Link, LinkId},
     pacing::Pacing,
+    page_rooms::PageRooms,
     placement::Placement,
     profile::Facts,
     reconnects::Reconnects,
@@ -67,6 +68,7 @@ pub(crate) struct Registry {
     pacing: Pacing,
     admissions: Totals,
     external: External,
+    page_rooms: Mutex<PageRooms>,
     replay_names: ReplayNames,
     retained_names: RetainedNames,
     values: Values,
@@ -95,6 +97,10 @@ impl Registry {
 
     pub(crate) fn continuity(&self) -> MutexGuard<'_, Continuity> {
         self.continuity.lock()
+    }
+
+    pub(crate) fn page_rooms(&self) -> MutexGuard<'_, PageRooms> {
+        self.page_rooms.lock()
     }
 
     pub(crate) fn tails(&self) -> &Tails {

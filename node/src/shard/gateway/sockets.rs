@@ -32,7 +32,10 @@ use crate::{
         room::JoinParams,
         socket_ref::SocketRef,
         trace::Tracer,
-        workers::{sockets::tracker::Tracker, uplink::Uplink},
+        workers::{
+            sockets::{pages, tracker::Tracker},
+            uplink::Uplink,
+        },
     },
     state::admission::BARRED,
 };
@@ -290,6 +293,7 @@ impl Gateway {
         let worker = self.workers.link_of(socket_ref.key);
         Tracer::new(&self.env, &mut self.clients).socket_ended(socket_ref, why, worker, now);
         Tracker::new(self, now).note_end(socket_ref);
+        pages::note_end(self, socket_ref, now);
         let Some(socket) = self.clients.remove_socket(socket_ref) else { return };
         self.workers.connections.forget_socket(socket_ref);
         self.queues.remove_socket(&socket.id);

@@ -16,6 +16,7 @@
 //! | `replay_queue` | Keeps broadcasts from overtaking the events that wait for a replay |
 //! | `replayer` | Sends a new member the old events of `replay.events` |
 //! | `retainer` | Sends a new member the newest events of `replay.retain` |
+//! | `pages` | Records the rooms that a page has had, for the replays after its next connect |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 
 pub(super) mod admission;
@@ -27,6 +28,7 @@ pub(crate) mod continuity;
 pub(super) mod identity;
 pub(super) mod late_removals;
 pub(crate) mod membership;
+pub(crate) mod pages;
 pub(super) mod replay_queue;
 pub(super) mod replayer;
 pub(crate) mod retainer;

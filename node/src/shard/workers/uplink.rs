@@ -87,7 +87,7 @@ impl<'a, G: Host> Uplink<'a, G> {
                 // Also without `replay.events`, because the client may come from a node that had the setting.
                 let pid = Presented::of(auth.as_deref());
                 let auth =
-                    if let Presented::Marked(rest) = &pid { rest.as_deref().map(Into::into) } else { auth.clone() };
+                    if let Presented::Marked(_, rest) = &pid { rest.as_deref().map(Into::into) } else { auth.clone() };
                 let packet = Packet::Connect { nsp: nsp.clone(), auth: auth.clone() };
                 return self.enter(nsp, auth.as_deref(), &pid, &packet);
             }

@@ -4,15 +4,17 @@
 use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
+use mesh::room::RoomKey;
 use thin_vec::ThinVec;
 
 use crate::{
     config::Replay,
-    formats::marked_pid::Presented,
+    formats::marked_pid::{self, PidHash, Presented},
     shard::{
         recovery::{Positions, RecoveryIntent, is_workers_pid, shown},
         socket_ref::SocketRef,
     },
+    worker::page_rooms::{PageRooms, RoomSet},
 };
 
 /// After a client reconnects, its joins count as rejoins if their handler starts within this time of the socket's
@@ -30,7 +32,7 @@ pub(crate) enum Need {
     All,
     /// Only the events that the client lacks, according to the recovery token of its previous session.
     Rest,
-    /// No events: the client has reconnected, but without a usable recovery token to show which events it already has.
+    /// No events: the client may have had the room, and has no usable recovery token to show which events it lacks.
     Nothing,
 }
 
@@ -48,18 +50,47 @@ enum State {
     },
 }
 
-/// The state of each of a connection's sockets whose CONNECT had `auth.pid`, by socket id.
+/// The rooms of a page whose socket has a marked pid.
+pub(crate) struct Page {
+    socket: ByteString,
+    pid: PidHash,
+    /// The pid of the page's previous socket.
+    previous: Option<PidHash>,
+    rooms: RoomSet,
+    /// Until then, a page whose earlier rooms are unknown may be about to rejoin them.
+    rejoins_until: Option<Instant>,
+}
+
+impl Page {
+    /// Writes the rooms of this socket and of the earlier ones to `pages`, and returns their pid. Returns `None`
+    /// instead while the earlier rooms are unknown and none has been rejoined.
+    pub(crate) fn record(&mut self, pages: &mut PageRooms, now: Instant) -> Option<PidHash> {
+        if let Some(earlier) = self.previous.and_then(|pid| pages.get(pid)) {
+            self.rooms.merge(earlier);
+        } else if self.rejoins_until.is_some_and(|until| now < until) {
+            return None;
+        }
+        pages.insert(self.pid, self.rooms.clone());
+        Some(self.pid)
+    }
+}
+
 #[derive(Default)]
-pub(crate) struct Reconnects(ThinVec<(ByteString, State)>);
+pub(crate) struct Reconnects {
+    /// The state of each of a connection's sockets whose CONNECT had `auth.pid`, by socket id, with the pid if it was a
+    /// marked one.
+    states: ThinVec<(ByteString, State, Option<PidHash>)>,
+    pages: ThinVec<Page>,
+}
 
 impl Reconnects {
     /// Records whether a CONNECT comes from a reconnecting client and which events that client has, judging by its
     /// `pid` and `auth`. `reserved` lists the connection's pending sockets, of which the last belongs to this CONNECT.
     pub(crate) fn note_connect(&mut self, reserved: &[SocketRef], pid: &Presented, auth: Option<&str>, now: Instant) {
-        self.0.retain(|(id, state)| state.is_recent(now) || reserved.iter().any(|socket| socket.socket == *id));
+        self.states.retain(|(id, state, _)| state.is_recent(now) || reserved.iter().any(|socket| socket.socket == *id));
         let state = match pid {
             Presented::Nothing => return,
-            Presented::Marked(_) => State::Entering(None),
+            Presented::Marked(..) => State::Entering(None),
             Presented::Other => match RecoveryIntent::of_worker_client(auth) {
                 Some(RecoveryIntent::Recover { token: Some(token), .. }) => {
                     State::Entering(Positions::from_token(&token).map(|token| shown::inherit(&token)))
@@ -72,18 +103,48 @@ impl Reconnects {
                 Some(RecoveryIntent::Begin) | None => State::OwnPid,
             },
         };
-        self.0.reserve_exact(1);
-        self.0.extend(reserved.last().map(|socket| (socket.socket.clone(), state)));
+        let marked = if let Presented::Marked(pid, _) = pid { Some(*pid) } else { None };
+        self.states.reserve_exact(1);
+        self.states.extend(reserved.last().map(|socket| (socket.socket.clone(), state, marked)));
     }
 
-    pub(crate) fn can_take_pid(&self, socket: &SocketRef) -> bool {
-        self.state(socket) != Some(&State::OwnPid)
+    /// Returns a marked pid for a new socket, unless the application uses `auth.pid` itself.
+    pub(crate) fn issue_pid(&mut self, socket: &SocketRef, now: Instant) -> Option<String> {
+        if self.state(socket) == Some(&State::OwnPid) {
+            return None;
+        }
+        let pid = marked_pid::generate();
+        let page = Page {
+            socket: socket.socket.clone(),
+            pid: PidHash::of(&pid),
+            previous: self.presented(socket),
+            rooms: RoomSet::default(),
+            rejoins_until: self.state(socket).map(|_| now + REJOIN_WINDOW),
+        };
+        self.pages.reserve_exact(1);
+        self.pages.push(page);
+        Some(pid)
+    }
+
+    pub(crate) fn page_mut(&mut self, socket: &SocketRef) -> Option<&mut Page> {
+        self.pages.iter_mut().find(|page| page.socket == socket.socket)
+    }
+
+    /// Adds a room to the socket's page. Returns whether it is new there.
+    pub(crate) fn note_room(&mut self, socket: &SocketRef, room: &RoomKey) -> bool {
+        let Some(page) = self.page_mut(socket) else { return false };
+        page.rejoins_until = None;
+        page.rooms.insert(room)
+    }
+
+    pub(crate) fn forget_page(&mut self, socket: &SocketRef) {
+        self.pages.retain(|page| page.socket != socket.socket);
     }
 
     /// Records that the worker has accepted a new socket. If the socket has a recoverable session, returns the room
     /// offsets from the client's previous recovery token, for the new session to keep.
     pub(crate) fn admit(&mut self, socket: &SocketRef, has_session: bool, now: Instant) -> Option<Positions> {
-        let (_, state) = self.0.iter_mut().find(|(id, _)| *id == socket.socket)?;
+        let (_, state, _) = self.states.iter_mut().find(|(id, ..)| *id == socket.socket)?;
         let State::Entering(positions) = state else { return None };
         let positions = positions.take().filter(|_| has_session);
         *state = State::Admitted { at: now, need: if positions.is_some() { Need::Rest } else { Need::Nothing } };
@@ -91,10 +152,12 @@ impl Reconnects {
     }
 
     /// Which of a room's old events the socket needs at a join. `began` is the start time of the application's handler
-    /// that makes the join.
-    pub(crate) fn need(&self, socket: &SocketRef, began: Instant) -> Need {
+    /// that makes the join. `has_had` returns whether the page with a marked pid may have had the room.
+    pub(crate) fn need(&self, socket: &SocketRef, began: Instant, has_had: impl FnOnce(PidHash) -> bool) -> Need {
         match self.state(socket) {
-            Some(State::Admitted { at, need }) if began < *at + REJOIN_WINDOW => *need,
+            Some(State::Admitted { at, need }) if began < *at + REJOIN_WINDOW => {
+                if self.presented(socket).is_none_or(has_had) { *need } else { Need::All }
+            }
             Some(_) | None => Need::All,
         }
     }
@@ -106,7 +169,12 @@ impl Reconnects {
     }
 
     fn state(&self, socket: &SocketRef) -> Option<&State> {
-        self.0.iter().find(|(id, _)| *id == socket.socket).map(|(_, state)| state)
+        self.states.iter().find(|(id, ..)| *id == socket.socket).map(|(_, state, _)| state)
+    }
+
+    /// The marked pid that the socket's CONNECT had.
+    fn presented(&self, socket: &SocketRef) -> Option<PidHash> {
+        self.states.iter().find(|(id, ..)| *id == socket.socket).and_then(|(.., pid)| *pid)
     }
 }
 
@@ -122,7 +190,6 @@ mod tests {
 
     use super::*;
     use crate::{
-        formats::marked_pid,
         runtime::clock,
         shard::{recovery, socket_ref::Requester},
     };
@@ -144,7 +211,7 @@ mod tests {
             let auth = auth.to_string();
             reconnects.note_connect(std::slice::from_ref(&socket), &Presented::of(Some(&auth)), Some(&auth), now);
             assert_eq!(reconnects.admit(&socket, has_session, now).is_some(), expected == Need::Rest, "{auth}");
-            let needs = [4_999, 5_000].map(|ms| reconnects.need(&socket, now + Duration::from_millis(ms)));
+            let needs = [4_999, 5_000].map(|ms| reconnects.need(&socket, now + Duration::from_millis(ms), |_| true));
             assert_eq!(needs, [expected, Need::All], "{auth}");
         }
     }

@@ -7,10 +7,9 @@ use std::{collections::HashSet, time::Instant};
 use bytestring::ByteString;
 use protocol::engine::session::CloseReason;
 
-use super::{changes::Changes, closing::close, membership::Membership, tracker::Tracker};
+use super::{changes::Changes, closing::close, membership::Membership, pages, tracker::Tracker};
 use crate::{
     config::Recovery,
-    formats::marked_pid,
     logging::log_limit::warn_limited,
     metrics::RejectReason,
     policy::credentials::Credentials,
@@ -75,8 +74,12 @@ impl<'a, G: Host> Admission<'a, G> {
             return None;
         }
         let owned = self.gateway.workers_mut().connections.get_mut(socket.key)?;
-        let needs_pid = owned.reconnects.can_take_pid(socket) && !connect.body().contains(r#""pid""#);
-        needs_pid.then(|| connect.with_pid(&marked_pid::generate()))
+        if connect.body().contains(r#""pid""#) {
+            return None;
+        }
+        let pid = owned.reconnects.issue_pid(socket, self.now)?;
+        pages::record(self.gateway, socket, self.now);
+        Some(connect.with_pid(&pid))
     }
 
     /// Gives a new socket its session and its rooms.

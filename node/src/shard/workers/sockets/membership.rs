@@ -19,7 +19,7 @@ use mesh::{
 use serde_json::json;
 use tokio::sync::oneshot;
 
-use super::{catch_up::CatchUp, continuity, replayer::Replayer, retainer, tracker::Tracker};
+use super::{catch_up::CatchUp, continuity, pages, replayer::Replayer, retainer, tracker::Tracker};
 use crate::{
     formats::envelope,
     logging::log_limit::warn_limited,
@@ -147,6 +147,9 @@ impl<'a, G: Host> Membership<'a, G> {
         let subscribes = !is_subscribed || is_newcomer;
         self.add_member(socket, room, false);
         Replayer::new(self.gateway, room, self.now).note_join(socket, subscribes);
+        if self.gateway.workers().waits.replay(room, socket.key).is_none() {
+            pages::note_room(self.gateway, socket, room, self.now);
+        }
         if !subscribes || self.check_name(room).is_err() {
             return;
         }
@@ -372,6 +375,7 @@ impl<'a, G: Host> Membership<'a, G> {
         }
         if is_admitted {
             self.send_history(socket, room, frames, range.positions);
+            pages::note_room(self.gateway, socket, room, self.now);
         }
         Tracker::new(self.gateway, self.now).count_change(socket);
         let head =

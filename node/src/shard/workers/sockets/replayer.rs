@@ -27,7 +27,7 @@ use mesh::{
     wire::message::Frame,
 };
 
-use super::{retainer, tracker::Tracker};
+use super::{pages, retainer, tracker::Tracker};
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
@@ -125,7 +125,9 @@ impl<'a, G: Host> Replayer<'a, G> {
             return;
         }
         let began = self.gateway.workers().waits.handler_began(self.room, socket.key).unwrap_or(self.now);
-        let need = self.gateway.workers().connections.get(socket.key).map(|it| it.reconnects.need(socket, began));
+        let has_had = |pid| self.gateway.env().context.workers.page_rooms().has_had(pid, self.room);
+        let need =
+            self.gateway.workers().connections.get(socket.key).map(|it| it.reconnects.need(socket, began, has_had));
         let waits = &mut self.gateway.workers_mut().waits;
         let Some(wait) = waits.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
         if !wait.withheld().is_empty() {
@@ -138,7 +140,7 @@ impl<'a, G: Host> Replayer<'a, G> {
             retainer::note_join(self.gateway, self.room, socket);
         }
         match need.filter(|_| is_served && self.gateway.env().settings.policy.has_replay(name)) {
-            None => _ = self.end(socket.key, None),
+            None => _ = self.end(socket.key, None, false),
             Some(Need::Nothing) => self.skip(socket.key, ReplayResult::Returning),
             Some(_) if self.gateway.workers().waits.is_full() => self.skip(socket.key, ReplayResult::Overflow),
             Some(_) => {
@@ -183,6 +185,7 @@ impl<'a, G: Host> Replayer<'a, G> {
                 let socket = socket.clone();
                 let withheld = self.gateway.workers_mut().waits.open(self.room, key);
                 self.release(&socket, &withheld, &[]);
+                pages::note_room(self.gateway, &socket, self.room, self.now);
                 self.note_shown(&socket, history, &old);
             }
         }
@@ -297,7 +300,7 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// Sends a connection its replay from `old`, and counts the result. The socket's handlers must have finished.
     fn finish(&mut self, key: ConnKey, old: &[&Frame]) {
-        let result = if self.end(key, Some(old)) { ReplayResult::Sent } else { ReplayResult::Left };
+        let result = if self.end(key, Some(old), false) { ReplayResult::Sent } else { ReplayResult::Left };
         self.gateway.env().context.metrics.worker_replays.of(result).inc();
     }
 
@@ -324,7 +327,7 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 
     fn skip(&mut self, key: ConnKey, why: ReplayResult) {
-        let why = if self.end(key, None) { why } else { ReplayResult::Left };
+        let why = if self.end(key, None, why == ReplayResult::Left) { why } else { ReplayResult::Left };
         self.gateway.env().context.metrics.worker_replays.of(why).inc();
         if !matches!(why, ReplayResult::Sent | ReplayResult::Left | ReplayResult::Returning) {
             warn_limited!(reason = why.as_str(), "a socket has joined a room without its replay");
@@ -333,10 +336,14 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// Ends a connection's pending replay: sends the socket its selection of `old`, and the withheld live events. If
     /// `old` is `None`, sends nothing from before the join. Returns whether the socket is still a member.
-    fn end(&mut self, key: ConnKey, old: Option<&[&Frame]>) -> bool {
+    fn end(&mut self, key: ConnKey, old: Option<&[&Frame]>, is_leaving: bool) -> bool {
         let Some((socket, wait)) = &self.gateway.workers_mut().waits.take_replay(self.room, key) else { return false };
         if !self.gateway.members().is_in(socket, self.room.room()) {
             return false;
+        }
+        // A page that leaves before any stored event, such as a refused visitor, has not had the room.
+        if !(is_leaving && wait.withheld().is_empty()) {
+            pages::note_room(self.gateway, socket, self.room, self.now);
         }
         let (late, old) = old.map(|old| (wait.late(), self.select(socket, wait, old))).unwrap_or_default();
         self.release(socket, wait.withheld(), &old);
