@@ -51,7 +51,7 @@ const COPY_BYTES_MAX: usize = 64 << 10;
 
 /// Commands for this node, each with the size of its frame.
 pub(super) type Commands = Vec<(Command, usize)>;
-type Outlets<'a> = SmallVec<&'a Arc<Outlet>, 16>;
+type Outlets<'a> = SmallVec<(u8, &'a Arc<Outlet>), 16>;
 
 /// The carried links of one worker.
 pub(super) struct Carrier {
@@ -202,10 +202,15 @@ impl Carrier {
         self.outlets.retain(|_, outlet| !outlet.is_aborted());
         let hold = HOLD_MAX.min(HOLD_PER_LINK * u32::try_from(self.outlets.len()).unwrap_or(u32::MAX));
         let now = clock::now();
-        // Packets leave one by one, so peers with recipients come first.
-        let (urgent, others): (Outlets<'_>, Outlets<'_>) =
-            self.outlets.values().partition(|outlet| outlet.with_outbox(|outbox| outbox.is_urgent()));
-        self.mesh.transmit(|_| urgent.iter().chain(&others).for_each(|outlet| outlet.flush(hold, now)));
+        // Packets leave one by one, so the order of the peers matters.
+        let mut ranked: Outlets<'_> =
+            self.outlets.values().map(|it| (it.with_outbox(|outbox| outbox.rank()), it)).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        self.mesh.transmit(|_| {
+            for (_, outlet) in &ranked {
+                outlet.flush(hold, now);
+            }
+        });
         let pressure = &self.context.pressure;
         self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.follow_budget(pressure)));
     }

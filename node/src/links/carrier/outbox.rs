@@ -50,6 +50,8 @@ pub(super) struct Outbox {
     /// For each bucket of rooms, the number of the peer's shards that may have members.
     interest: HashMap<u32, u8>,
     is_urgent: bool,
+    /// Whether some of the waiting frames are for this peer alone.
+    has_own: bool,
     last_write: Option<Instant>,
 }
 
@@ -79,6 +81,7 @@ impl Outbox {
             self.phase = Phase::Open;
         }
         self.is_urgent = true;
+        self.has_own = true;
         self.push(frames, volatile);
     }
 
@@ -123,9 +126,12 @@ impl Outbox {
         }
     }
 
-    /// Whether the peer may have recipients for the bytes that wait.
-    pub(super) fn is_urgent(&self) -> bool {
-        self.is_urgent
+    /// The place of this peer in a flush, lowest first. A peer that may have recipients precedes the others.
+    ///
+    /// A peer with frames of its own comes first, because those include the reports of sessions. If the machine were
+    /// lost after another peer had received the withdrawals of their earlier reports, none of them could recover.
+    pub(super) fn rank(&self) -> u8 {
+        u8::from(!self.has_own) + u8::from(!self.is_urgent)
     }
 
     /// How much longer the bytes should wait for others to share their write. After a pause they do not wait at all.
@@ -149,7 +155,9 @@ impl Outbox {
         }
         if self.runs.is_empty() {
             self.runs.shrink_to(RUNS_KEPT);
-            (self.is_urgent, self.last_write) = (false, Some(now));
+            self.is_urgent = false;
+            self.has_own = false;
+            self.last_write = Some(now);
         }
     }
 

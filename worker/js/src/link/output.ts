@@ -32,12 +32,22 @@ export class Output {
 
   /** Writes the frames that are due on all links, at most once per `WRITE_INTERVAL_MS`. */
   static writeDue(this: void): void {
-    Output.#isCheckQueued = false;
-    if (Output.#waiting.size === 0) return;
+    if (!Output.#isDue()) return;
     const now = performance.now();
-    if (now - (Output.#since ??= now) < WRITE_INTERVAL_MS) return;
     for (const output of Output.#waiting) if (output.#dueAt <= now) output.flush();
     Output.#since = performance.now();
+  }
+
+  static #isDue(): boolean {
+    if (Output.#waiting.size === 0) return false;
+    const now = performance.now();
+    return now - (Output.#since ??= now) >= WRITE_INTERVAL_MS;
+  }
+
+  /** Writes one microtask later, so that an event shares its write with the report that renews its session's backup. */
+  static #check(this: void): void {
+    Output.#isCheckQueued = false;
+    if (Output.#isDue()) soon(Output.writeDue);
   }
 
   readonly #socket: Writable;
@@ -61,7 +71,7 @@ export class Output {
     this.#add(frame);
     if (Output.#isCheckQueued) return;
     Output.#isCheckQueued = true;
-    soon(Output.writeDue);
+    soon(Output.#check);
   }
 
   /** Adds a frame that may wait for `ms`. */
