@@ -312,11 +312,15 @@ export class Machine {
     };
   }
 
+  /** The ids of its processes. @returns {Promise<number[]>} */
+  async pids() {
+    const { stdout } = await promisify(execFile)("ip", ["netns", "pids", this.#id]);
+    return (stdout.match(/\d+/g) ?? []).map(Number);
+  }
+
   /** Suspends, continues or kills all its processes. @param {"STOP" | "CONT" | "KILL"} signal */
   async signal(signal) {
-    if (this.#removed) return;
-    const { stdout } = await promisify(execFile)("ip", ["netns", "pids", this.#id]);
-    signalAll((stdout.match(/\d+/g) ?? []).map(Number), `SIG${signal}`);
+    if (!this.#removed) signalAll(await this.pids(), `SIG${signal}`);
   }
 
   /** Disconnects the machine and then kills its processes, like a power failure. Its address becomes silent. */

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{access::Caller, operations::Nothing, refusal::ApiError};
 use crate::{
-    config::Drain,
+    config::{Drain, route_by},
     state::{
         application::lingering::LingeringReport,
         reloads::{ReloadOptions, ReloadReport, Strategy},
@@ -23,13 +23,15 @@ pub(super) struct ReloadRequest {
     stop_first: bool,
     /// Stop all old processes before any new one starts.
     restart: bool,
-    /// Go on even if the new version refuses the returning users, or the old one has a second port or a lock.
+    /// Go on even if the new version refuses the returning users, the old one has a second port or a lock, or
+    /// memory is short.
     force: bool,
     /// Used by the commands, to apply the environment or the directory that they have passed through a Unix socket.
     ticket: Option<u64>,
     /// How long a new process may take to serve, from 1 to 3,600 seconds. Default: twice its last start, and at least 30.
     timeout_s: Option<u16>,
     /// How long the old processes may keep their clients, at most a week. Default: `drain.linger`, or 0 if they stop first.
+    /// Any other value than 0 needs `workers.route_by`.
     linger_s: Option<u64>,
 }
 
@@ -75,6 +77,9 @@ pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<Rel
     let linger = linger_s.map_or(default, Duration::from_secs);
     if linger > Drain::LINGER_MAX || !(starts_first || linger.is_zero()) {
         return Err(ApiError::bad_request("linger_s must be at most a week, and 0 with restart or stop_first"));
+    }
+    if !linger.is_zero() && node.settings().config.workers.route_by.is_none() {
+        return Err(ApiError::conflict(format!("{}: {}", route_by::NEEDED_TO_LINGER, route_by::HOW_TO_LINGER)));
     }
     let options = ReloadOptions { strategy, force, ticket, timeout, linger };
     node.reloads.request(options, processes).ok_or_else(|| ApiError::conflict("another reload is running"))

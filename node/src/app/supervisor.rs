@@ -22,6 +22,7 @@
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | Restart or reload all processes, and a single process |
 //! | `exclusive`, `readmission` | Check that the application can run twice, and that a new version admits old users |
+//! | `headroom` | Checks that a new process fits in memory beside the old ones |
 //! | `summary`, `lost_rooms`, `faults` | Report a deploy's counts, lost room memberships and failing events |
 //! | `check` | The steps of `starling check` |
 //! | `stragglers`, `lingering`, `pool` | Supervise slow new processes, and old ones with clients, after a reload |
@@ -48,6 +49,7 @@ mod execution;
 mod facts;
 mod faults;
 mod group;
+mod headroom;
 mod input;
 mod lingering;
 mod listener_transfer;

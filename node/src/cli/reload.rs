@@ -20,7 +20,8 @@ pub(super) struct ReloadArgs {
     /// Give the new processes the environment of this command instead of their present one.
     #[arg(long)]
     update_env: bool,
-    /// Deploy even if the new version refuses the returning users, or the old one has a second port or a lock.
+    /// Deploy even if the new version refuses the returning users, the old one has a second port or a lock, or
+    /// memory is short.
     #[arg(long)]
     force: bool,
     /// Stop each old process before its successor starts. `restart` stops all of them first.
@@ -36,8 +37,8 @@ pub(super) struct ReloadArgs {
 /// The flags that only `reload` has.
 #[derive(Debug, Default, Args)]
 pub(super) struct LingerArgs {
-    /// Let the old processes keep their clients for this long, such as 2h. Do not use it if clients share state in
-    /// memory, unless workers.route_by keeps them in one process [default: drain.linger].
+    /// Let the old processes keep their clients for this long, such as 2h. It needs workers.route_by, which is
+    /// an empty list if sockets share no state [default: drain.linger].
     #[arg(long, value_name = "DURATION", value_parser = parse_limit, conflicts_with = "stop_first")]
     linger: Option<u64>,
     /// Stop the lingering processes, and start none.

@@ -49,8 +49,8 @@ pub(super) struct StartArgs {
     /// Clients stay connected during a reload (the worker option `resume`).
     #[arg(long)]
     resume: bool,
-    /// Let old processes keep their clients for this long after a reload or SIGTERM. Do not use it if clients share
-    /// state in memory, unless workers.route_by keeps them in one process [drain.linger].
+    /// Let old processes keep their clients for this long after a reload or SIGTERM. It needs workers.route_by,
+    /// which is an empty list if sockets share no state [drain.linger].
     #[arg(long, value_name = "DURATION")]
     linger: Option<String>,
     /// Configuration file of the node (TOML).

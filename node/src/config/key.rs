@@ -314,7 +314,7 @@ keys! {
              handover may\ncontinue until shortly before this time, and the node then exits with an error. \"0s\" \
              means unknown.";
         drain.linger: "How long the old processes of `starling start` may keep their clients after a reload or SIGTERM. \
-             State that\nclients share needs workers.route_by. The shutdown, and so drain.grace, begins afterwards.";
+             It needs\nworkers.route_by. The shutdown, and so drain.grace, begins afterwards.";
 
         log.format: "Format of the log on standard error: \"text\" or \"json\".";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";
@@ -330,7 +330,8 @@ keys! {
         workers.recovery_window: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
         workers.offline_after: "How long a user must have had no socket before a worker gets the event `offline`.";
         workers.route_by: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
-            \"namespace\". Give every node the same setting.";
+            \"namespace\", alone or as a list of one. An empty list states that sockets share no state, which permits\n\
+            lingering. Give every node the same setting.";
         workers.serve_http: "Forward the requests that the client port does not serve to the HTTP ports of the ready workers,\n\
             instead of server.upstream.";
         workers.client_buffer: "The most output that may wait for a worker's client.";

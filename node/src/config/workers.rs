@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use super::{NodeConfig, Size, pattern::Pattern, route_by::RouteBy, value::choice};
+use super::{
+    NodeConfig, Size,
+    pattern::Pattern,
+    route_by::{RouteBy, RouteRules},
+    value::choice,
+};
 
 /// `[workers]`
 #[derive(Clone, Debug, PartialEq)]
@@ -19,8 +24,8 @@ pub(crate) struct Workers {
     pub(crate) recovery_window: Duration,
     /// How long a user has had no socket when the workers get `offline`.
     pub(crate) offline_after: Duration,
-    /// Connections with the same key share a worker.
-    pub(crate) route_by: Option<RouteBy>,
+    /// Connections with the same key share a worker. Lingering requires that this is set, if only to an empty list.
+    pub(crate) route_by: Option<RouteRules>,
     /// The client port forwards other requests to the workers' HTTP ports.
     pub(crate) serve_http: bool,
     /// The most output that may wait for a client.
@@ -50,6 +55,16 @@ impl Default for Workers {
 }
 
 impl Workers {
+    /// The rule of `workers.route_by`, if it has one.
+    pub(crate) fn route_rule(&self) -> Option<&RouteBy> {
+        self.route_by.as_ref()?.first()
+    }
+
+    /// Whether connections can have routing keys.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.route_rule().is_some()
+    }
+
     /// Whether `workers.history` matches a room.
     pub(crate) fn has_history(&self, room: &str) -> bool {
         !room.is_empty() && self.history.iter().any(|pattern| Pattern::new(pattern).matches_shape(room))
@@ -116,10 +131,28 @@ mod tests {
     }
 
     #[test]
+    fn route_by_is_unset_empty_or_one_rule() {
+        for (value, is_set, has_keys) in [
+            ("''", false, false),
+            ("[]", true, false),
+            ("'[]'", true, false),
+            ("'query:game'", true, true),
+            ("['query:game']", true, true),
+        ] {
+            let workers = loaded(&format!("workers = {{ enabled = true, route_by = {value} }}")).unwrap().workers;
+            assert_eq!((workers.route_by.is_some(), workers.has_keys()), (is_set, has_keys), "{value}");
+        }
+    }
+
+    #[test]
     fn settings_without_an_effect_are_refused() {
         for (text, problem) in [
             ("workers.route_by = 'namespace'", "\"workers.route_by\" has no effect"),
             ("workers = { enabled = true, route_by = 'query:' }", "needs \"query:NAME\""),
+            ("workers = { enabled = true, route_by = ',' }", "needs \"query:NAME\""),
+            ("workers = { enabled = true, route_by = [''] }", "needs \"query:NAME\""),
+            ("workers = { enabled = true, route_by = ['query:a', 'namespace'] }", "at most one rule"),
+            ("workers = { enabled = true, route_by = 'query:a, namespace' }", "at most one rule"),
             ("workers.serve_http = true", "\"workers.serve_http\" has no effect"),
             ("workers = { enabled = true, serve_http = true }\nserver.upstream = 'http://a'", "cannot both"),
             ("workers.history = ['a']", "\"workers.history\" has no effect"),

@@ -22,6 +22,9 @@ pub(super) fn record(node: &NodeState, link: &Link, timings: Timings, batches: &
     // Take the event names from the metrics table, because those are safe to use as label values.
     let rows: Vec<_> = timings.running_times().map(|(name, time)| (node.metrics.events.find(name), time)).collect();
     link.wait().note_handlers(rows.iter().map(|(row, time)| (row.name(), *time)), clock::now());
+    for (name, counts) in timings.calls().filter(|_| !link.is_foreign()) {
+        link.calls().add(node.metrics.events.find(name).name(), counts);
+    }
     for name in timings.unhandled().filter(|name| !name.is_empty()) {
         node.trace.add(Note::general(Kind::Unhandled, &format!("the event {name:?} has no handler")));
     }

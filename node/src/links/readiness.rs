@@ -51,7 +51,7 @@ pub(crate) async fn watch(context: &Context) {
         sleep(STARTUP_POLL_INTERVAL).await;
     }
     let mut last_ready = clock::now();
-    let has_keys = context.settings().config.workers.route_by.is_some();
+    let has_keys = context.settings().config.workers.has_keys();
     let instance_wait = if has_keys { ROUTING_INSTANCE_WAIT } else { INSTANCE_WAIT };
     let wait_ends = context.settings().config.is_instance().then(|| last_ready + instance_wait);
     loop {

@@ -74,7 +74,7 @@ impl Listed {
 /// Announces a bulk join, leave or disconnect to the other workers that can observe its effects through this node. They
 /// then list it as a causal dependency of their next operation.
 pub(super) fn announce(context: &Context, removal: Cause) {
-    let serves_foreign = context.settings().config.workers.route_by.is_some();
+    let serves_foreign = context.settings().config.workers.has_keys();
     let is_concerned = |link: &&Arc<Link>| {
         link.hello().removals && link.hello().source() != removal.0 && (serves_foreign || !link.is_foreign())
     };

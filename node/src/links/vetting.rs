@@ -60,7 +60,7 @@ impl Vetting<'_> {
             }
             let Some(profile) = link.profile() else { continue };
             let checked = facts.check_path(&profile, &leading, path);
-            let is_eligible = !link.is_foreign() || config.workers.route_by.is_some();
+            let is_eligible = !link.is_foreign() || config.workers.has_keys();
             link.duty().set_serving(checked.is_ok() && is_eligible && facts.serves(&profile, beside_unknown));
             if let Err(why) = checked {
                 link.end(WorkerLinkEnd::Malformed, why);

@@ -29,8 +29,8 @@ use socket2::SockRef;
 pub(crate) use self::alarm::Alarm;
 pub(crate) use self::descriptors::{bind_abstract_socket, receive_descriptor};
 pub(crate) use self::processes::{
-    arguments_of, bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets,
-    open_files, parent_of, program_and_variable, program_of, user_of,
+    anonymous_bytes, arguments_of, bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup,
+    local_sockets, open_files, parent_of, program_and_variable, program_of, user_of,
 };
 use super::{BACKLOG, ProcessStats, ResourceLimits, SharedMemory, bound_socket};
 
@@ -103,6 +103,11 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 /// The physical memory of the machine, in bytes.
 pub(crate) fn total_memory() -> Option<u64> {
     Some(machine_memory()?.limit)
+}
+
+/// The unused swap space of the machine, in bytes.
+pub(crate) fn free_swap() -> Option<u64> {
+    Some(procfs::Meminfo::from_file("/proc/meminfo").ok()?.swap_free)
 }
 
 /// Reads only the first lines of `/proc/meminfo`, because an idle node does this several times a second.

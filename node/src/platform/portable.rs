@@ -120,6 +120,14 @@ pub(crate) fn group_members(_group: i32) -> Vec<u32> {
     Vec::new()
 }
 
+pub(crate) fn anonymous_bytes(_pid: u32) -> Option<u64> {
+    None
+}
+
+pub(crate) fn free_swap() -> Option<u64> {
+    None
+}
+
 pub(crate) fn ended_children() -> Vec<u32> {
     Vec::new()
 }

@@ -218,11 +218,11 @@ async fn await_old_connection(shard: &Shard, client: &ClientInfo) {
 }
 
 fn route_key<B>(config: &NodeConfig, request: &Request<B>) -> Option<RouteKey> {
-    config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request))
+    config.workers.route_rule().and_then(|by| RouteKey::of_request(by, request))
 }
 
 fn warn_if_no_keys(shard: &Shard, config: &NodeConfig, route: Option<RouteKey>) {
-    if let Some(by) = config.workers.route_by.as_ref().filter(|by| **by != RouteBy::Namespace)
+    if let Some(by) = config.workers.route_rule().filter(|by| **by != RouteBy::Namespace)
         && shard.context().workers.key_check().is_never_found(route)
     {
         tracing::warn!(

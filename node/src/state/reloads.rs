@@ -41,7 +41,7 @@ pub(crate) enum Strategy {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReloadOptions {
     pub(crate) strategy: Strategy,
-    /// Skip the checks for refused users, second ports and locks.
+    /// Skip the checks for refused users, second ports, locks and memory.
     pub(crate) force: bool,
     /// The ticket of an [`Update`].
     pub(crate) ticket: Option<u64>,

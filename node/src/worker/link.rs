@@ -6,6 +6,7 @@
 //!   acks for broadcasts and relayed messages are dropped before they are queued.
 
 pub(crate) mod busy;
+pub(crate) mod calls;
 mod duty;
 mod silence;
 pub(crate) mod wait;
@@ -24,7 +25,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::{busy::Busy, duty::Duty, silence::Silence, wait::Wait};
+use self::{busy::Busy, calls::Calls, duty::Duty, silence::Silence, wait::Wait};
 use super::{
     admissions::Admissions,
     command::{Hello, Start},
@@ -58,6 +59,7 @@ pub(crate) struct Link {
     connections: AtomicUsize,
     admissions: Admissions,
     progress: Progress,
+    calls: Calls,
     exceptions: Exceptions,
     /// The positions of the last operation that has been passed on, and of the last one that any client could miss.
     last: AtomicU64,
@@ -247,6 +249,10 @@ impl Link {
 
     pub(crate) fn exceptions(&self) -> &Exceptions {
         &self.exceptions
+    }
+
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.calls
     }
 
     pub(crate) fn progress(&self) -> &Progress {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::exception::Exception;
+use super::{exception::Exception, link::calls::CallCounts};
 use crate::metrics::{Durations, Metrics};
 
 #[derive(Debug, Default, Deserialize)]
@@ -57,6 +57,19 @@ impl Timings {
 
     pub(crate) fn unhandled(&self) -> impl Iterator<Item = &str> {
         self.unhandled.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// The calls in this report, by event name. A name can occur more than once.
+    pub(crate) fn calls(&self) -> impl Iterator<Item = (&str, CallCounts)> {
+        let none = CallCounts::default();
+        let handled =
+            self.handlers.iter().map(move |(name, times)| (&**name, CallCounts { handled: times.count(), ..none }));
+        let unhandled = self
+            .unhandled
+            .iter()
+            .map(move |(name, count)| (&**name, CallCounts { unhandled: (*count).into(), ..none }));
+        let exception = self.exception.as_ref().filter(|exception| !exception.is_copy());
+        handled.chain(unhandled).chain(exception.map(|it| (it.event(), CallCounts { exceptions: 1, ..none })))
     }
 
     pub(crate) fn into_exception(self) -> Option<Box<Exception>> {

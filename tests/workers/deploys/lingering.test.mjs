@@ -8,6 +8,7 @@ import { Application, server } from "../start/harness.mjs";
 import { clusterOf } from "../start/service.mjs";
 
 const BY_GAME = { STARLING_WORKERS__ROUTE_BY: "query:game" };
+const NO_SHARED_STATE = { STARLING_WORKERS__ROUTE_BY: "[]" };
 const GAMES = ["a", "b", "c", "d", "e", "f"];
 
 /** A server that counts each game's moves in memory, and broadcasts its version on a timer. */
@@ -22,7 +23,7 @@ const release = (app, version, extra = "") =>
     setInterval(() => io.emit("said", ${version}), 50);
     ${extra}`));
 
-async function started(t, flags = [], variables = {}, extra = "") {
+async function started(t, flags = [], variables = NO_SHARED_STATE, extra = "") {
   const app = await Application.create(t);
   release(app, 1, extra);
   await app.start([...flags, "node", "server.js"], variables).serving();
@@ -76,7 +77,7 @@ describe("lingering", { concurrency: 3 }, () => {
     const [pid] = await each(first, "pid");
     const output = await deploy(app, 2, "--linger", "1h");
     assert.match(output, /lingering with 6 client\(s\) and 6 key\(s\), for at most (1h|59m)/);
-    assert.doesNotMatch(output, /route_by/);
+    assert.doesNotMatch(output, /warning/);
     assert.deepEqual(first.flatMap(({ seen }) => seen.disconnect), []);
 
     for (const socket of first) socket.disconnect();
@@ -101,7 +102,7 @@ describe("lingering", { concurrency: 3 }, () => {
     const app = await started(t);
     const old = player(app);
     await move(old);
-    assert.match(await deploy(app, 2, "--linger", "1h"), /without workers.route_by/);
+    await deploy(app, 2, "--linger", "1h");
     const fresh = player(app);
     process.kill((await move(fresh)).pid, "SIGKILL");
     await app.until(() => fresh.seen.hello.length === 2);
@@ -136,7 +137,7 @@ describe("lingering", { concurrency: 3 }, () => {
 
   test("a restart, a reload without --linger and a stop each end all lingering processes with SIGTERM", async (t) => {
     const handler = `process.on("SIGTERM", () => process.exit(log("signal")));`;
-    const app = await started(t, [], {}, handler);
+    const app = await started(t, [], NO_SHARED_STATE, handler);
     const ends = [() => app.deploy("restart"), () => app.deploy("reload"), () => app.stop()];
     for (const [round, end] of ends.entries()) {
       const { pid } = await move(player(app));
@@ -171,6 +172,46 @@ describe("lingering", { concurrency: 3 }, () => {
     await deploy(app, 2, "--linger", "1h");
     sockets.push(join("/open"), join("/new"), sockets[0].io.socket("/further").connect());
     assert.deepEqual(await each(sockets, "version"), [1, 1, 2, 1]);
+  });
+
+  test("without route_by, a reload, a flag, a variable and a file that linger are refused", async (t) => {
+    const app = await started(t, [], {});
+    const { pid } = await move(player(app));
+    const { code, output } = await app.reload("--linger", "1h");
+    assert.deepEqual([code, (await move(player(app))).pid], [1, pid]);
+    assert.match(output, /lingering needs workers.route_by/);
+    await deploy(app, 2, "--linger", "0s");
+    await app.stop();
+
+    app.write("linger.toml", 'drain.linger = "1h"');
+    for (const [flags, variables] of [[["--linger", "1h"]], [["--config", "linger.toml"]], [[], { STARLING_DRAIN__LINGER: "1h" }]]) {
+      app.output = "";
+      assert.equal(await app.start([...flags, "node", "server.js"], variables).exited, 78);
+      assert.match(app.output, /lingering needs workers.route_by/);
+    }
+    app.write("linger.toml", 'drain.linger = "1h"\nworkers.route_by = []');
+    await app.start(["--config", "linger.toml", "node", "server.js"]).serving();
+  });
+
+  test("the warnings of a reload count only the new process", async (t) => {
+    const app = await started(t);
+    const old = player(app);
+    await move(old);
+    const visit = () => {
+      const visitor = player(app).on("connect", () => visitor.emit("move", () => {}));
+      setTimeout(() => visitor.disconnect(), 2000);
+    };
+    const timers = [setInterval(() => old.emit("move", () => {}), 10), setInterval(visit, 200)];
+    t.after(() => timers.forEach(clearInterval));
+    const versions = [
+      [`io.use((_, next) => next(new Error("no")));`, /the new version has refused \d+ of \d+ clients/],
+      ["", /the event "move" has lost its handler/],
+      [`process.on("uncaughtException", () => {}); io.on("connection", (socket) => socket.on("move", () => missing));`, /the event "move" raises an exception/],
+    ];
+    for (const [code, warning] of versions) {
+      app.write("server.js", server(code));
+      assert.match(await app.deploy("reload", ["--linger", "1h"]), warning);
+    }
   });
 
   test("flags that contradict lingering are refused, and the only instance stops at SIGTERM", async (t) => {
@@ -213,7 +254,7 @@ describe("lingering", { concurrency: 3 }, () => {
   });
 
   test("a lingering instance stops gracefully at a second signal, or when all other instances stop", async (t) => {
-    const apps = await cluster(t, 3, ["--linger", "1h"], {});
+    const apps = await cluster(t, 3, ["--linger", "1h"], NO_SHARED_STATE);
     await Promise.all(apps.map((app) => move(player(app))));
     for (const app of apps.slice(0, 2)) {
       app.child.kill("SIGTERM");

@@ -61,7 +61,7 @@ pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
 pub(super) fn report_local_rooms(node: &NodeState, table: &str, workers: usize) {
     let config = &node.settings().config;
     let has_several = workers > 1 || config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
-    let is_split = (has_several || node.mesh.is_some()) && config.workers.route_by.is_none();
+    let is_split = (has_several || node.mesh.is_some()) && !config.workers.has_keys();
     if is_split && node.application.sharing().note_read_rooms() {
         let call = if table == "adapter.rooms" { "io.in(room).fetchSockets()" } else { "starling.count or presence" };
         tracing::warn!(

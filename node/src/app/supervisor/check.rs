@@ -158,7 +158,7 @@ impl Check<'_> {
 
     /// Whether the members of a room can be on different processes.
     fn spreads_rooms(&self) -> bool {
-        self.workers().max(self.processes.into()) > 1 && self.node.settings().config.workers.route_by.is_none()
+        self.workers().max(self.processes.into()) > 1 && !self.node.settings().config.workers.has_keys()
     }
 
     /// Asks the operator whether the application works in the browser before the deploy, and returns the answer. Asks

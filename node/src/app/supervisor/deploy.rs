@@ -87,10 +87,8 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         let has_peers = node.workers.links().iter().any(|link| link.is_foreign() && link.is_open());
         let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, runners).await.err();
-        // Expect clients to reconnect only if the old processes were stopped. With a nonzero `options.linger`, those
-        // processes keep running and their clients stay connected.
-        if failure.is_none() && options.linger.is_zero() {
-            count.note_replaced();
+        if failure.is_none() {
+            count.note_replaced(!options.linger.is_zero());
         }
         // After a failed restart, requests wait at the old addresses for the next process.
         if failure.is_none() || options.strategy == Strategy::StartFirst {

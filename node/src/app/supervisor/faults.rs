@@ -1,6 +1,8 @@
 //! Finds the events that a deploy has broken: those that have lost their handler, or whose handler now raises.
 //!
-//! Invariant: an event that failed just as often before the deploy is not reported.
+//! Invariants:
+//! - An event that failed just as often before the deploy is not reported.
+//! - The calls of a lingering process do not count.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +12,7 @@ use std::{
 use crate::{
     metrics::events::{OTHER, Totals},
     state::NodeState,
-    worker::link::Link,
+    worker::link::{Link, calls::CallCounts},
 };
 
 const EVENTS_MAX: usize = 3;
@@ -25,22 +27,33 @@ pub(super) struct Faults<'a> {
     /// worker reports its handlers at once, but its counts only each second.
     handled: BTreeSet<String>,
     at_replacement: ByName,
-    /// The connections to this node's workers that were taking clients when the last old process was replaced. They are
-    /// kept to detect a crash of a new process.
+    /// The links of the new processes, from when the last old process was replaced.
     links: Vec<Arc<Link>>,
+    /// Whether old processes still serve clients, so that the node's counters include their calls.
+    has_lingering: bool,
 }
 
 impl<'a> Faults<'a> {
     pub(super) fn begin(node: &'a NodeState) -> Faults<'a> {
         let rows = node.metrics.events.listed();
         let handled = rows.iter().filter(|row| row.has_handler()).map(|row| row.name().to_owned()).collect();
-        Faults { node, at_start: totals(node), handled, at_replacement: ByName::new(), links: Vec::new() }
+        Faults {
+            node,
+            at_start: totals(node),
+            handled,
+            at_replacement: ByName::new(),
+            links: Vec::new(),
+            has_lingering: false,
+        }
     }
 
     /// Records that the deploy has replaced the last old process.
     pub(super) fn note_replaced(&mut self) {
-        (self.at_replacement, self.links) = (totals(self.node), self.node.workers.links());
+        self.at_replacement = totals(self.node);
+        self.links = self.node.workers.links();
         self.links.retain(|link| link.takes_clients() && !link.is_foreign());
+        self.has_lingering = self.links.iter().any(|link| link.lingers());
+        self.links.retain(|link| !link.lingers());
     }
 
     /// Whether the clients of this node send events at all.
@@ -52,11 +65,7 @@ impl<'a> Faults<'a> {
     /// failed at least `least` times.
     pub(super) fn findings(&self, least: u64) -> Vec<String> {
         let of_event = |(name, now): (String, Totals)| {
-            let since = |then: &ByName| then.get(&name).map_or(now, |then| now.combine(then, u64::saturating_sub));
-            // Prefer the counts since the last process was replaced. Fall back to the whole deploy, because pages send
-            // some events only when they connect, which can be earlier.
-            let recent = Some(since(&self.at_replacement)).filter(|it| it.received.count > 0);
-            let recent = recent.unwrap_or_else(|| since(&self.at_start));
+            let recent = if self.has_lingering { self.of_new_processes(&name) } else { self.of_node(&name, &now) };
             let fault = judge(self.at_start.get(&name), self.handled.contains(&name), &recent, least)?;
             Some(format!("the event {name:?} {fault}"))
         };
@@ -66,10 +75,30 @@ impl<'a> Faults<'a> {
         let named = totals(self.node).into_iter().filter(|(name, _)| name != OTHER);
         crash.into_iter().chain(named.filter_map(of_event).take(EVENTS_MAX)).collect()
     }
+
+    /// The node's counts of an event since the last process was replaced. Falls back to the whole deploy, because pages
+    /// send some events only when they connect, which can be earlier.
+    fn of_node(&self, name: &str, now: &Totals) -> Totals {
+        let since = |then: &ByName| then.get(name).map_or(*now, |then| now.combine(then, u64::saturating_sub));
+        Some(since(&self.at_replacement)).filter(|it| it.received.count > 0).unwrap_or_else(|| since(&self.at_start))
+    }
+
+    /// The counts of an event that the new processes have reported. They lack the handlers that are still running.
+    fn of_new_processes(&self, name: &str) -> Totals {
+        totals_of(self.links.iter().map(|link| link.calls().of(name)).fold(CallCounts::default(), CallCounts::plus))
+    }
 }
 
 fn totals(node: &NodeState) -> ByName {
     node.metrics.events.listed().iter().map(|row| (row.name().to_owned(), row.read())).collect()
+}
+
+fn totals_of(CallCounts { handled, unhandled, exceptions }: CallCounts) -> Totals {
+    let mut totals = Totals { unhandled, exceptions, ..Totals::default() };
+    // A worker reports an exception at once, and its calls up to a second later.
+    totals.received.count = handled.max(exceptions).saturating_add(unhandled);
+    totals.handler.buckets[0] = handled;
+    totals
 }
 
 /// How many calls have failed, and how many there were.
@@ -111,9 +140,7 @@ mod tests {
     use super::*;
 
     fn totals([handled, exceptions, unhandled]: [u64; 3]) -> Totals {
-        let mut totals = Totals { exceptions, unhandled, ..Totals::default() };
-        (totals.received.count, totals.handler.buckets[0]) = (handled + unhandled, handled);
-        totals
+        totals_of(CallCounts { handled, unhandled, exceptions })
     }
 
     #[test]

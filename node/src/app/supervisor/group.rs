@@ -73,6 +73,17 @@ impl Processes {
     ) -> T {
         spawn_blocking(move || read(&platform::group_members(self.0.as_raw_pid()))).await.unwrap_or_default()
     }
+
+    /// Their memory in bytes, without cached files.
+    pub(super) async fn memory(self) -> u64 {
+        self.inspect(|pids| pids.iter().filter_map(|pid| platform::anonymous_bytes(*pid)).sum()).await
+    }
+
+    /// Kills them. Their group must still exist, because its id can be reused afterwards.
+    pub(super) fn kill(self) {
+        // A failure means that none is left.
+        let _ = kill_process_group(self.0, Signal::KILL);
+    }
 }
 
 /// Dropping a group kills all its processes.

@@ -2,11 +2,12 @@
 //!
 //! Invariant: this only counts. No credentials are sent for it.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
 use super::workers::{POLL_INTERVAL, Workers};
+use crate::worker::link::Link;
 
 /// Fewer users are no evidence, because a token may simply have expired.
 const USERS_MIN: u64 = 3;
@@ -24,10 +25,36 @@ pub(super) struct Decisions {
 
 impl Decisions {
     pub(super) fn of(workers: &Workers<'_>) -> Decisions {
-        workers.links().iter().map(|link| link.admissions().counts()).fold(Decisions::default(), |sum, counts| {
-            Decisions { admitted: sum.admitted + counts.0, refused: sum.refused + counts.1 }
+        Decisions::at(&workers.links())
+    }
+
+    fn at(links: &[Arc<Link>]) -> Decisions {
+        links.iter().map(|link| link.admissions().counts()).fold(Decisions::default(), |sum, counts| Decisions {
+            admitted: sum.admitted + counts.0,
+            refused: sum.refused + counts.1,
         })
     }
+
+    /// Whether nine in ten clients were refused, and enough to be evidence.
+    fn are_refusals(self) -> bool {
+        self.refused >= USERS_MIN && self.refused >= 9 * self.admitted
+    }
+}
+
+/// Whether these workers have admitted clients, and have refused none recently.
+pub(super) fn admits_all(links: &[Arc<Link>]) -> bool {
+    Decisions::at(links).admitted > 0 && !is_refusing(links)
+}
+
+fn is_refusing(links: &[Arc<Link>]) -> bool {
+    links.iter().any(|link| link.admissions().is_refusing(Instant::now().into_std()))
+}
+
+/// Describes the refusals of new workers, if they have refused nearly all their clients.
+pub(super) fn refusals(links: &[Arc<Link>]) -> Option<String> {
+    let decisions = Decisions::at(links);
+    let Decisions { admitted, refused } = decisions;
+    decisions.are_refusals().then(|| format!("the new version has refused {refused} of {} clients", admitted + refused))
 }
 
 /// The users that are expected at a new execution.
@@ -46,7 +73,7 @@ impl Readmission {
         let links = old.links();
         // A client that was refused can keep its connection.
         let users = links.iter().map(|link| link.connections() as u64).sum::<u64>().min(Decisions::of(old).admitted);
-        let has_strangers = links.iter().any(|link| link.admissions().is_refusing(Instant::now().into_std()));
+        let has_strangers = is_refusing(&links);
         (users >= USERS_MIN).then_some(Readmission { users, before, has_strangers })
     }
 
@@ -75,11 +102,10 @@ impl Readmission {
         if admitted * 10 > self.users || (admitted >= USERS_MIN && admitted > refused) {
             return Some(true);
         }
-        let refuses = |margin| refused >= 9 * admitted + margin;
         if is_final {
-            return Some(refused < USERS_MIN || !refuses(0));
+            return Some(!Decisions { admitted, refused }.are_refusals());
         }
-        (!self.has_strangers && refuses(REFUSALS_ENOUGH.min(self.users))).then_some(false)
+        (!self.has_strangers && refused >= 9 * admitted + REFUSALS_ENOUGH.min(self.users)).then_some(false)
     }
 }
 

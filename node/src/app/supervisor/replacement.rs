@@ -18,15 +18,16 @@ use super::{
     exclusive::Holdings,
     execution::{Execution, Occasion},
     group::Processes,
+    headroom::Headroom,
     lingering::Predecessors,
-    members::{Linger, Member},
+    members::Linger,
     output::Output,
     preload,
     readmission::{Decisions, Readmission},
     runner::{Change, Runner, STARTED_AFTER},
     stock,
     stragglers::Stragglers,
-    workers::{POLL_INTERVAL, Workers, runs_alone, until},
+    workers::{POLL_INTERVAL, Workers, until},
 };
 use crate::{
     shard::context::Context,
@@ -45,8 +46,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// A lock counts if it is held in so many samples. That of a database's transaction is not.
 const SAMPLES: usize = 8;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(125);
-const SPLITS_STATE: &str = "without workers.route_by, the clients of the lingering process share no state with new or \
-                            reconnecting ones; `starling reload --finish` stops it";
+const LACKS_MEMORY: &str = "`starling restart` stops the old processes first, `starling reload --finish` stops lingering \
+                            ones, and --force tries anyway";
 pub(super) const STOPPING: &str = "the node is shutting down";
 
 /// Why a deploy has failed.
@@ -167,6 +168,11 @@ impl<'s, 'a> Replacement<'s, 'a> {
         }
         let (holdings, old_workers) = (self.holdings(old).await?, old.workers());
         let may_linger = !self.options.linger.is_zero() && !old_workers.members().all().is_empty();
+        let headroom = (!self.options.force).then(Headroom::new);
+        if let Some(headroom) = &headroom {
+            let needed = self.memory_needed(old, may_linger).await;
+            headroom.require(needed).map_err(|why| Failure::new(format!("{why}. {LACKS_MEMORY}")))?;
+        }
         let mut new = self.start(true)?;
         old_workers.linger(if may_linger { Linger::Soon } else { Linger::No });
         let candidate = Candidate::of(&new);
@@ -175,8 +181,11 @@ impl<'s, 'a> Replacement<'s, 'a> {
             workers.members().isolate(is_isolated);
         }
         let takes_over = async {
-            self.probe(&candidate, old_workers.members().all().is_empty()).await?;
-            compare_ports(&holdings, &candidate).await?;
+            let starts = async {
+                self.probe(&candidate, old_workers.members().all().is_empty()).await?;
+                compare_ports(&holdings, &candidate).await
+            };
+            within(headroom.as_ref(), candidate.processes, starts).await?;
             if may_linger && self.begin_lingering(&old_workers).await {
                 return Ok(None);
             }
@@ -231,6 +240,17 @@ impl<'s, 'a> Replacement<'s, 'a> {
         Ok(holdings)
     }
 
+    /// The bytes that the rest of the reload is expected to add. A new process needs what the old one had at its start.
+    /// Beside a lingering one, which frees nothing, it grows to that one's present size, and so does each later one.
+    async fn memory_needed(&self, old: &Execution<'a>, lingers: bool) -> u64 {
+        let present = old.processes().memory().await;
+        if !lingers {
+            return present.min(self.runner.first_memory().unwrap_or(present));
+        }
+        let remaining = self.node.reloads.report(None).map_or(1, |it| it.processes.saturating_sub(it.replaced));
+        present.saturating_mul(remaining.into())
+    }
+
     /// Runs `work`, unless the new process or the node ends first.
     async fn while_running<T>(
         &self,
@@ -278,12 +298,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
     /// and so has to stop at once.
     async fn begin_lingering(&self, old: &Workers<'a>) -> bool {
         self.progress("waiting for the old process to linger");
-        let (lingers, members) = (old.begin_lingering().await, old.members().all());
-        let is_single = runs_alone(self.node) && members.len() == 1 && members.values().all(Member::lacks_adapter);
+        let lingers = old.begin_lingering().await;
         if !lingers {
             self.warn("the old process does not respond, so it does not linger");
-        } else if is_single && self.node.settings().config.workers.route_by.is_none() {
-            self.warn(SPLITS_STATE);
         }
         lingers
     }
@@ -300,8 +317,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
         let is_settled = old.settle(Occasion::Reload).await;
         let mut readmission = self.readmission(old, Decisions::of(new));
         // The keys of `workers.route_by` must leave a worker on all nodes at once.
-        let can_return =
-            !is_settled && !old.workers().is_hung() && self.node.settings().config.workers.route_by.is_none();
+        let can_return = !is_settled && !old.workers().is_hung() && !self.node.settings().config.workers.has_keys();
         if let Some(readmission) = readmission.take_if(|_| can_return) {
             self.progress("waiting for clients to return");
             readmission.check(new, old.workers().evacuate(Occasion::Reload.window())).await.map_err(Fault::Failed)?;
@@ -359,6 +375,23 @@ impl<'s, 'a> Replacement<'s, 'a> {
             }
             result = result.and(self.runner.apply(change).await.map_err(|error| format!("{error:#}")));
         }
+    }
+}
+
+/// Runs `start`, and kills the new process if it uses up the memory meanwhile, before the kernel kills an old one.
+async fn within(
+    headroom: Option<&Headroom>,
+    new: Processes,
+    start: impl Future<Output = Result<(), Fault>>,
+) -> Result<(), Fault> {
+    let Some(headroom) = headroom else { return start.await };
+    tokio::select! {
+        biased;
+        () = headroom.exhausted() => {
+            new.kill();
+            Err(Fault::Failed(format!("the new process does not fit in memory beside the old one ({LACKS_MEMORY})")))
+        }
+        result = start => result,
     }
 }
 

@@ -39,6 +39,8 @@ struct Findings {
     suspected: Option<String>,
     reported: Option<String>,
     holdings: Option<Holdings>,
+    /// The bytes that the process had when it began to serve.
+    memory: Option<u64>,
     hold: Option<Hold>,
 }
 
@@ -88,6 +90,10 @@ impl<'a> Runner<'a> {
     /// What the process held shortly after its start.
     pub(super) fn first_holdings(&self) -> Option<&Holdings> {
         self.findings.holdings.as_ref()
+    }
+
+    pub(super) fn first_memory(&self) -> Option<u64> {
+        self.findings.memory
     }
 
     /// Starts a process, which is not yet that of the runner.
@@ -255,6 +261,7 @@ impl<'a> Runner<'a> {
         let Some(obstacle) = workers.obstacle().await else {
             (self.findings.serves, self.findings.hold, self.has_served) = (true, None, true);
             self.last_start = execution.started().elapsed();
+            self.findings.memory = Some(execution.processes().memory().await);
             let (node, site) = (self.launcher.node(), workers.members().site());
             self.port = site.bindings().first().map(|binding| binding.address.port());
             self.launcher.ports().close_unused().await;

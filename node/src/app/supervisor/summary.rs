@@ -1,15 +1,16 @@
 //! Counts what a deploy has done to this node's clients, and warns about lost rooms and broken events.
 //!
-//! Invariant: a problem found here is only a warning. It never fails the deploy, because the old processes are gone by
-//! then.
+//! Invariant: a problem found here is only a warning. It never fails the deploy, because the new processes have taken
+//! over by then.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     faults::Faults,
     lost_rooms::{self, Loss},
+    readmission,
     workers::POLL_INTERVAL,
 };
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
     metrics::{CauseClass, Label as _, RecoveryResult, Sent, WorkerHandshake, WorkerMove},
     shard::context::Context,
     state::{NodeState, reloads::DeploySummary},
-    worker::memberships::Memberships,
+    worker::{link::Link, memberships::Memberships},
 };
 
 /// A stock client reconnects within 1.5 s, so the count ends when none has returned for this long.
@@ -46,6 +47,10 @@ pub(super) struct Count<'a> {
     departures: u64,
     was_stock: bool,
     is_replaced: bool,
+    /// Whether the old processes keep their clients, so that none has to return to its rooms.
+    lingers: bool,
+    /// Whether the old processes were admitting new clients, and refusing none.
+    was_admitting: bool,
     before: Memberships,
     after: Memberships,
     faults: Faults<'a>,
@@ -64,6 +69,8 @@ impl<'a> Count<'a> {
             departures: departures(node),
             was_stock: node.application.sharing().is_stock(),
             is_replaced: false,
+            lingers: false,
+            was_admitting: readmission::admits_all(&serving_links(node)),
             before,
             after: Memberships::default(),
             faults: Faults::begin(node),
@@ -72,8 +79,9 @@ impl<'a> Count<'a> {
 
     /// Records that all processes have been replaced. Without this call, as after a failed deploy, no lost rooms or
     /// broken events are reported.
-    pub(super) fn note_replaced(&mut self) {
+    pub(super) fn note_replaced(&mut self, lingers: bool) {
         self.is_replaced = true;
+        self.lingers = lingers;
         self.faults.note_replaced();
     }
 
@@ -93,9 +101,12 @@ impl<'a> Count<'a> {
             self.count_rooms().await;
         }
         let mut findings = Vec::new();
-        if !self.is_check && self.faults.are_possible() {
+        // Without lingering, the reload has already checked that the new processes admit the returning clients.
+        let checks_admission = self.lingers && self.was_admitting;
+        if !self.is_check && (self.faults.are_possible() || checks_admission) {
             sleep_until(events_end).await;
             findings = self.faults.findings(FAULTS_MIN);
+            findings.extend(readmission::refusals(&serving_links(self.node)).filter(|_| checks_admission));
             findings.iter().for_each(|finding| tracing::warn!("after the deploy, {finding}"));
         }
         let lost = self.loss().map(|loss| format!("the clients did not return to {}: {}", loss.rooms(), self.remedy()));
@@ -128,7 +139,7 @@ impl<'a> Count<'a> {
     fn loss(&self) -> Option<Loss<'_>> {
         let left = departures(self.node) - self.departures;
         let (tolerated, left) = if self.is_check { (0.0, 0) } else { (TOLERATED_LOSS, left) };
-        Loss::between(&self.before, &self.after, tolerated, left)
+        Loss::between(&self.before, &self.after, tolerated, left).filter(|_| !self.lingers)
     }
 
     /// Advice for the operator on how to keep clients from losing their rooms in a deploy. It omits `--recover` if that
@@ -175,6 +186,13 @@ impl<'a> Count<'a> {
             stock: self.was_stock || self.node.application.sharing().is_stock(),
         }
     }
+}
+
+/// The links of this instance's processes that get its new clients.
+fn serving_links(node: &NodeState) -> Vec<Arc<Link>> {
+    let mut links = node.workers.links();
+    links.retain(|link| link.takes_clients() && !link.is_foreign() && !link.lingers());
+    links
 }
 
 fn clients(node: &NodeState) -> u64 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::socketio::RESERVED_EVENTS;
 
 use super::{Checker, HISTORY_TTL_MAX, HISTORY_TTL_MIN, HOUR};
-use crate::config::{Code, Replay, Size};
+use crate::config::{Code, Replay, Size, route_by};
 
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
@@ -28,6 +28,9 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     checker.within("workers.connect_rate", &workers.connect_rate, &0, &1_000_000);
     check_patterns(checker, "workers.history", &workers.history);
     check_replay(checker);
+    if config.has_application() && !config.drain.linger.is_zero() && workers.route_by.is_none() {
+        checker.refuse(Code::Conflict, "drain.linger", route_by::NEEDED_TO_LINGER, route_by::HOW_TO_LINGER);
+    }
     if !workers.enabled {
         let needing = [
             ("workers.history", !workers.history.is_empty()),

@@ -113,7 +113,7 @@ fn type_of(path: &str, literal: &str) -> &'static str {
         _ if path.ends_with("history.size") => "number",
         _ if path.ends_with("history.ttl") => "duration",
         _ if path == "limits.memory_bytes" => "size",
-        _ if path == "auth.jwt.audience" => "string or list",
+        _ if path == "auth.jwt.audience" || path == "workers.route_by" => "string or list",
         _ if path == "namespace.recovery" => "boolean or string",
         "true" | "false" => "boolean",
         _ if literal.starts_with('[') => "list",

@@ -57,6 +57,15 @@ pub(crate) fn parent_of(pid: u32) -> Option<u32> {
     Some(Process::new(pid.cast_signed()).ok()?.stat().ok()?.ppid.cast_unsigned())
 }
 
+/// The memory of a process that no file backs. A page that it shares with its forks counts in proportion, unless the
+/// kernel is older than 5.3.
+pub(crate) fn anonymous_bytes(pid: u32) -> Option<u64> {
+    let process = Process::new(pid.cast_signed()).ok()?;
+    let rollup = process.smaps_rollup().ok();
+    let share = rollup.and_then(|it| it.memory_map_rollup.0.first()?.extension.map.get("Pss_Anon").copied());
+    share.or_else(|| process.status().ok()?.rssanon?.checked_mul(1_024))
+}
+
 /// The effective user of a process.
 pub(crate) fn user_of(pid: u32) -> Option<u32> {
     Some(Process::new(pid.cast_signed()).ok()?.status().ok()?.euid)

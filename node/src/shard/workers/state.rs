@@ -71,7 +71,7 @@ impl Workers {
         Workers {
             enabled: env.settings.config.workers.enabled,
             peers: Peers::new(
-                env.settings.config.workers.route_by == Some(RouteBy::Namespace),
+                env.settings.config.workers.route_rule() == Some(&RouteBy::Namespace),
                 env.context.mesh.is_some(),
             ),
             interest: Interest::new(env.context.workers.room_index().clone(), env.shard),

@@ -59,7 +59,7 @@ impl<'a, G: Host> Mover<'a, G> {
     /// Moves or closes the connections whose worker goes on running but must not have them.
     pub(crate) fn reroute(&mut self) {
         let (connections, peers) = (&self.gateway.workers().connections, &self.gateway.workers().peers);
-        if self.gateway.env().settings.config.workers.route_by.is_none()
+        if !self.gateway.env().settings.config.workers.has_keys()
             && peers.links().all(|link| link.connections() == 0 || !link.must_have_no_clients())
         {
             return;
@@ -182,7 +182,7 @@ impl<G: Host> Mover<'_, G> {
         }
         let links = self.gateway.workers().peers.running();
         let (can_resume, mut waiting) = (placement::successor(&links, None).is_some(), Vec::new());
-        let routes = self.gateway.env().settings.config.workers.route_by.is_some()
+        let routes = self.gateway.env().settings.config.workers.has_keys()
             && links.iter().any(|link| link.is_open() && link.is_serving());
         while (can_resume || routes)
             && self.gateway.workers().connections.moves().arriving() < RESTORING_MAX
