@@ -74,6 +74,37 @@ test("Node.js", async (t) => {
   });
 });
 
+/** Each process broadcasts its id as the values `first` and `second`, and resets what it takes for its own lobby. */
+const ALONE = {
+  "Node.js": node(`io.on("connection", (socket) => socket.on("disconnecting", () => console.log("in lobby:", socket.rooms.has("lobby"))).join("lobby"));
+    io.emit("first", process.pid);
+    ${LISTEN}.on("listening", () => (io.to("lobby").emit("second", process.pid), io.emit("reset"), io.socketsLeave("lobby"), io.disconnectSockets()))`),
+  "Flask-SocketIO": flask(`io.on_event("connect", lambda: flask_socketio.join_room("lobby"))
+io.on_event("disconnect", lambda *_: print("in lobby:", str("lobby" in flask_socketio.rooms()).lower(), flush=True))
+io.emit("first", os.getpid()); io.emit("second", os.getpid(), to="lobby"); io.emit("reset"); io.close_room("lobby")`),
+};
+
+for (const [name, command] of Object.entries(ALONE)) {
+  test(`a single instance of ${name} retains its first values, and a reload's first operations spare the old clients`, async (t) => {
+    const instance = await new Service({ mode: "keep", command, cwd, flags: ["--retain", "first", "--retain", "second"] }, { test: t }).add();
+    const visit = async () => {
+      const events = {};
+      await instance.connect({}, (socket) => socket.onAny((event, value) => (events[event] = value)));
+      await until(() => events.first && events.second, WAIT_MS, () => `both values, but got ${JSON.stringify(events)}`);
+      return events;
+    };
+    const old = await visit();
+    assert.equal((await instance.command(["reload"])).code, 0);
+    await instance.program.printed(/in lobby: true/);
+    const next = await visit();
+    assert.deepEqual([Object.keys(old).sort(), next.second], [["first", "second"], next.first]);
+    assert.equal((await instance.command(["restart"])).code, 0);
+    const last = await visit();
+    assert.deepEqual([last.first === next.first, last.second], [false, last.first]);
+    assert.doesNotMatch(instance.program.output, /in lobby: false/);
+  });
+}
+
 test("Flask-SocketIO", async (t) => {
   const add = await observed(t, flask());
 

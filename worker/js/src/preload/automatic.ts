@@ -22,7 +22,7 @@ export async function startWorker(run: Run, io: Server): Promise<void> {
   let [isStarting, problem] = [true, "the node has not replied"];
   const onWarning = (warning: StarlingError) => {
     if (warning.cause) problem = warning.message;
-    // As on a stock server, what a single process emits before it serves reaches no client, and is no fault.
+    // A failed attempt to link is reported only if the start fails.
     if (!isStarting || warning.code !== "node_unreachable" || warning.cause instanceof TypeError) warn(warning);
   };
   const create = () => createWorker(io, { onWarning });

@@ -1,4 +1,5 @@
-// Keeps what an application sends to other processes before its worker has linked, as a Redis client queues commands.
+// Keeps what an application sends before its worker has linked, as a Redis client queues commands. It concerns the
+// clients of other processes, the sessions that await recovery, and the stored and retained events.
 //
 // A server that does not listen yet may never become a worker. Its operations therefore run as on a stock server, and
 // the worker repeats them. From `listen` on they wait instead, and so do queries.
@@ -64,6 +65,8 @@ class Queue {
   #bytes = 0;
   #dropped = 0;
   #isWaiting = false;
+  /** Whether the server has had clients without a worker, as one with an engine of its own has. */
+  #isStock = false;
 
   constructor(treatment: () => Treatment) {
     this.#treatment = treatment;
@@ -71,7 +74,12 @@ class Queue {
 
   /** An object with the adapter's operations, which go through this queue. */
   standInFor(adapter: Adapter): object | undefined {
-    if (!this.#isWaiting && this.#treatment() === "run") return undefined;
+    const treatment = this.#isWaiting ? "wait" : this.#treatment();
+    if (treatment === "repeat" && !this.#isStock && adapter.nsp.sockets.size > 0) {
+      this.#isStock = true;
+      this.release(false);
+    }
+    if (treatment === "run" || (treatment === "repeat" && this.#isStock)) return undefined;
     const issuer = (method: Method) => [method, (...args: unknown[]) => this.#issue(adapter, method, args)];
     return { nsp: adapter.nsp, ...Object.fromEntries(METHODS.map(issuer)) };
   }

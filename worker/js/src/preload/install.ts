@@ -4,7 +4,6 @@
 // no such server, as with npm or a build tool, or if another process already serves as the application. preload/site.ts
 // has the rules.
 
-import cluster from "node:cluster";
 import { createRequire } from "node:module";
 import type { Server as NetServer } from "node:net";
 import { dirname, join } from "node:path";
@@ -76,6 +75,11 @@ function watchServers(run: Run, prototype: object, filename: string): void {
   const methods = prototype as Methods;
   // Before version 3, `listen` is the same function instead of a call of it.
   const isAlias = methods.listen === methods.attach;
+  if (!isTooOld(version())) {
+    const early = (run.early ??= new EarlyOperations((io) => treatmentOf(run, io)));
+    // The constructor calls `of`, while `attach` may come after the first emit.
+    observe(prototype, "of", (_io, _name, namespace) => early.watch(namespace as Namespace));
+  }
   if (site) watchWithSite(run, site, prototype, version);
   else watchWithoutSite(run, prototype, version);
   if (isAlias) methods.listen = methods.attach;
@@ -103,11 +107,6 @@ function watchWithSite(run: Run, site: Site, prototype: object, version: () => s
     await dismissPredecessor(run, io);
     await takeOver(run, io);
   };
-  if ((HAS_PEERS || cluster.isWorker) && !isTooOld(version())) {
-    const early = (run.early ??= new EarlyOperations((io) => treatmentOf(run, site, io)));
-    // The constructor calls `of`, while `attach` may come after the first emit.
-    observe(prototype, "of", (_io, _name, namespace) => early.watch(namespace as Namespace));
-  }
   const fail = (error: unknown) => site.fail(error);
   // The servers become workers in the order in which they were attached.
   let takeovers = Promise.resolve();
@@ -123,15 +122,17 @@ function watchWithSite(run: Run, site: Site, prototype: object, version: () => s
 }
 
 /** What becomes of an operation of a server that has no linked worker. */
-function treatmentOf({ takeover }: Run, site: Site, io: Server): Treatment {
+function treatmentOf({ takeover, site }: Run, io: Server): Treatment {
   if (takeover && takeover.io !== io) return "run";
   if (takeover) return takeover.worker.adapters.use.mode === "keep" ? "run" : "wait";
   const { adapter } = io.sockets;
   const mode = modeOf({ adapter: ADAPTER, hasPeers: HAS_PEERS }, isBuiltIn(adapter) ? undefined : adapter);
   if (mode === "keep") return "run";
-  if (site.expects(io.httpServer as NetServer)) return "wait";
+  if (site?.expects(io.httpServer as NetServer)) return "wait";
   // With `listen`, the other processes receive what goes through the application's adapter.
-  return mode === "listen" || io.httpServer?.listening ? "run" : "repeat";
+  if (mode === "listen") return "run";
+  // A server that listens although the site does not expect it stays a stock server.
+  return site && io.httpServer?.listening ? "run" : "repeat";
 }
 
 /** Ends the worker whose place `io` has taken, as when a development server loads its configuration again. */

@@ -44,6 +44,9 @@ class Parts(NamedTuple):
         return self.method_named(method)(*args, **named)
 
     def method_named(self, name: str) -> Any:
+        if name == "close_room" and self.emitter.is_isolated:
+            # This call was kept from before the first link, when the process had no members of its own.
+            return lambda **_: None
         return getattr(self.emitter if name == "emit" else self.sockets, name)
 
 

@@ -1,4 +1,6 @@
-"""Keeps what an application sends to other processes before its worker has linked, as from a startup hook.
+"""Keeps what an application sends before its worker has linked, as from a startup hook.
+
+It concerns the clients of other processes, the sessions that await recovery, and the stored and retained events.
 
 Until a server has a worker, which it may never get, its operations also run as on a stock server. They are recorded in
 python-socketio's own classes, and so after the methods of an application's subclass.
@@ -15,7 +17,6 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from . import control
 from .wrapping import around
 
 _MAX_BYTES = 32 << 20
@@ -88,20 +89,25 @@ def operations_of(server: object) -> EarlyOperations:
     """A forked child has its own, because each child would otherwise repeat those of the parent."""
     by_process: dict[int, EarlyOperations] = vars(server).setdefault(_ATTRIBUTE, {})
     pid = os.getpid()
-    return by_process.get(pid) or by_process.setdefault(pid, EarlyOperations(control.shares_with_peers()))
+    return by_process.get(pid) or by_process.setdefault(pid, EarlyOperations(_adapter() != "keep"))
 
 
 def patch_managers(socketio: Any) -> None:
-    if not control.shares_with_peers():
+    if _adapter() == "keep":
         return
     queues = (socketio.PubSubManager, socketio.async_pubsub_manager.AsyncPubSubManager)
-    is_replaced = os.environ["STARLING_RUN_ADAPTER"] == "replace"
+    is_replaced = _adapter() == "replace"
     for method in _ARGUMENTS:
         for kind in (socketio.Manager, socketio.AsyncManager):
             _record(kind, method, lambda manager: not isinstance(manager, queues))
         # In the other modes, every process still reads the queue.
         for kind in queues if is_replaced else ():
             _record(kind, method, lambda manager: not manager.write_only)
+
+
+def _adapter() -> str:
+    """The value of `--adapter`. Without `starling start`, no operation is kept."""
+    return os.environ.get("STARLING_RUN_ADAPTER", "keep")
 
 
 def _record(kind: type, method: str, concerns: Callable[[Any], bool]) -> None:
