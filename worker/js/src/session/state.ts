@@ -8,6 +8,8 @@ import type { Identity } from "../presence/identities.js";
 
 const STATE_BYTES_MAX = 1024 * 1024;
 const DEPTH_MAX = 64;
+/** The copy of a value that cannot be saved. */
+const OMITTED = Symbol("omitted");
 
 export interface State {
   data: unknown;
@@ -31,30 +33,40 @@ export interface State {
 
 /**
  * Returns a string, which is cheap to keep and compare. `flattened` receives the name of each class whose instance is
- * saved as plain data. Throws if the state cannot be saved.
+ * saved as plain data or left out. Throws if the state cannot be saved.
+ *
+ * Functions, symbols, promises and instances without data fields, such as an `AbortController`, are left out. An empty
+ * object in their place would keep the application from creating them again.
  */
 export function encodeState(state: State, flattened: (name: string) => void): string {
   let isJson = true;
   const copy = (value: unknown, depth: number): unknown => {
     if (depth > DEPTH_MAX) throw new TypeError("it is circular, or nested too deeply");
-    if (typeof value === "function" || typeof value === "symbol") return void flattened(typeof value);
+    if (typeof value === "function" || typeof value === "symbol") {
+      flattened(typeof value);
+      return OMITTED;
+    }
     if (typeof value !== "object" || value === null) {
       if (typeof value === "bigint" || (typeof value === "number" && !Number.isFinite(value))) isJson = false;
       return value;
     }
     const inner = (item: unknown) => copy(item, depth + 1);
-    if (Array.isArray(value)) return value.map(inner);
-    const prototype: unknown = Object.getPrototypeOf(value);
-    if (prototype !== Object.prototype && prototype !== null) {
-      const builtIn = copyBuiltIn(value, inner);
-      isJson &&= !builtIn;
-      if (builtIn) return builtIn;
-      flattened(value.constructor?.name);
-      if ("toJSON" in value && typeof value.toJSON === "function") return inner(value.toJSON());
-    }
-    return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, inner(item)]));
+    if (Array.isArray(value)) return copyArray(value, inner);
+    const prototype = Object.getPrototypeOf(value) as object | null;
+    if (prototype === Object.prototype || prototype === null) return copyFields(value, inner);
+    const builtIn = copyBuiltIn(value, inner);
+    isJson &&= !builtIn;
+    if (builtIn) return builtIn;
+    // The dictionaries of some parsers, and the objects of another realm, have a prototype but no class.
+    const name: string = prototype.constructor?.name ?? "Object";
+    flattened(name);
+    if ("then" in value && typeof value.then === "function") return OMITTED;
+    if ("toJSON" in value && typeof value.toJSON === "function") return inner(value.toJSON());
+    const fields = copyFields(value, inner);
+    return name === "Object" || Object.keys(fields).length > 0 ? fields : OMITTED;
   };
-  const plain = { ...state, data: copy(state.data, 0) };
+  const data = copy(state.data, 0);
+  const plain = { ...state, data: isKept(data) ? data : {} };
   const encoded = isJson ? `J${JSON.stringify(plain)}` : `V${serialize(plain).toString("base64")}`;
   if (Buffer.byteLength(encoded) > STATE_BYTES_MAX) throw new RangeError("it is larger than 1 MiB");
   return encoded;
@@ -77,9 +89,28 @@ export function isSameData(value: unknown, decoded: unknown): boolean {
   return true;
 }
 
-function copyBuiltIn(value: object, inner: (item: unknown) => unknown): object | undefined {
-  if (isMap(value)) return new Map(Array.from(value, ([key, item]) => [inner(key), inner(item)]));
-  if (isSet(value)) return new Set(Array.from(value, inner));
+type Copy = (item: unknown) => unknown;
+
+const isKept = (copy: unknown) => copy !== OMITTED;
+
+/** The kept items stay at their indexes, so a list of promises becomes empty and a tuple keeps its shape. */
+function copyArray(value: unknown[], inner: Copy): unknown[] {
+  const items = value.map(inner);
+  while (items.at(-1) === OMITTED) items.pop();
+  return items.map((item) => (isKept(item) ? item : undefined));
+}
+
+function copyFields(value: object, inner: Copy): object {
+  const fields = Object.entries(value).map(([key, item]) => [key, inner(item)] as const);
+  return Object.fromEntries(fields.filter(([, item]) => isKept(item)));
+}
+
+function copyBuiltIn(value: object, inner: Copy): object | undefined {
+  if (isMap(value)) {
+    const entries = Array.from(value, ([key, item]) => [inner(key), inner(item)] as const);
+    return new Map(entries.filter((entry) => entry.every(isKept)));
+  }
+  if (isSet(value)) return new Set(Array.from(value, inner).filter(isKept));
   return isDate(value) || isRegExp(value) || ArrayBuffer.isView(value) || value instanceof ArrayBuffer
     ? value
     : undefined;
