@@ -19,6 +19,8 @@ export interface Codec {
 const EMPTY = { type: 2, nsp: "/", data: [] };
 const EMPTY_IN_MESSAGEPACK = Buffer.from("83a47479706502a36e7370a12fa46461746190", "hex");
 const PROBE = { type: 2, nsp: "/probe", id: 7, data: ["event", { text: "a", list: [1, null] }] };
+/** MessagePack has none of the default decoder's limits, so only those of the node apply. */
+const NO_LIMITS = { maxAttachments: Infinity, maxPayloadElements: Infinity, maxBinaryDepth: Infinity };
 const UNSUPPORTED =
   "the application has a custom parser, and Starling supports only the default format, also with a replacer and a " +
   "reviver, and MessagePack: remove the option parser from the server and its clients";
@@ -31,7 +33,13 @@ export function adoptParser(io: Server): void {
   if (hasUnknownFormat(io)) throw new StarlingError("unsupported", UNSUPPORTED);
   if (hasDefaultFormat(io)) return;
   const extension = dateExtensionOf(io);
-  setParser(io, extension ? { ...defaultParser, ...parserWithDates(extension) } : defaultParser);
+  const parser = { ...defaultParser, ...(extension && parserWithDates(extension)) };
+  class Decoder extends parser.Decoder {
+    constructor() {
+      super(NO_LIMITS);
+    }
+  }
+  setParser(io, { ...parser, Decoder } as typeof parser);
 }
 
 /** The extension with which the server's MessagePack parser encodes dates. Undefined if it sends them as text. */

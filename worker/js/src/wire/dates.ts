@@ -6,7 +6,7 @@
 
 import { randomUUID } from "node:crypto";
 import { isDate } from "node:util/types";
-import { Decoder, Encoder, type Packet } from "socket.io-parser";
+import { Decoder, type DecoderOptions, Encoder, type Packet } from "socket.io-parser";
 
 /**
  * How a date's JSON string ends, which records the MessagePack extension to encode it with: `notepack` is the extension
@@ -24,7 +24,7 @@ const marking = new Encoder(function (this: Record<string, unknown>, key: string
 });
 
 /** Returns a socket.io parser for the default format that marks dates, so that they are decoded as dates again. */
-export function parserWithDates(extension: DateExtension): { Encoder: typeof Encoder; Decoder: typeof Decoder } {
+export function parserWithDates(extension: DateExtension): { Encoder: typeof Encoder; Decoder: typeof DateDecoder } {
   class DateEncoder extends Encoder {
     override encode(packet: Packet): unknown[] {
       // Encode a copy, because socket.io-parser replaces the `data` of a binary packet.
@@ -38,10 +38,10 @@ export function parserWithDates(extension: DateExtension): { Encoder: typeof Enc
 }
 
 class DateDecoder extends Decoder {
-  constructor() {
-    super((_key: string, value: unknown) =>
-      typeof value === "string" && value.endsWith(MARK) ? new Date(value.slice(0, -MARK.length)) : value,
-    );
+  constructor(options?: DecoderOptions) {
+    const reviver = (_key: string, value: unknown) =>
+      typeof value === "string" && value.endsWith(MARK) ? new Date(value.slice(0, -MARK.length)) : value;
+    super({ ...options, reviver });
   }
 
   override add(data: unknown): void {

@@ -8,6 +8,7 @@ specification.
 import importlib
 import re
 import secrets
+import sys
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -69,8 +70,16 @@ class _Json:
 
 
 def packet_class_for(original: Any) -> type:
-    """A packet class for the default encoding that accepts and returns the same dates as a `MsgPackPacket`."""
-    return type("Packet", (Packet,), {"json": _Json(getattr(original, "dumps_default", None))})
+    """A packet class for the default encoding that accepts and returns the same values as a `MsgPackPacket`.
+
+    That class has no limit on binary values, so only the node's applies.
+    """
+    members = {
+        "json": _Json(getattr(original, "dumps_default", None)),
+        "allow_binary_packets": True,
+        "max_binary_attachment_count": sys.maxsize,
+    }
+    return type("Packet", (Packet,), members)
 
 
 def _text_of(nanoseconds: int) -> str:
