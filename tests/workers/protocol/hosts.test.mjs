@@ -32,7 +32,7 @@ test("the check of socket.io runs no code of the application, and leaves no sock
 const OWNERS = {
   "Server.parentNsps": (io) => io,
   "Namespace._remove": () => Namespace.prototype,
-  "Socket.dispatch": () => Socket.prototype,
+  "Socket.emitUntyped": () => Object.getPrototypeOf(Socket.prototype),
   "Adapter.computeExceptSids": () => Adapter.prototype,
   "Engine.clients": (io) => io.engine,
 };

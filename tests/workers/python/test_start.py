@@ -1,6 +1,7 @@
 """The checks of `use_starling`, and the installed package."""
 
 import asyncio
+import contextlib
 import subprocess
 import sys
 import sysconfig
@@ -108,6 +109,22 @@ def test_unsupported_servers(cluster):
         use_starling(server(serializer=type("Custom", (socketio.packet.Packet,), {"encode": str})), url=url)
     with pytest.raises(ValueError, match="admin address"):
         use_starling(server(), url=url.removeprefix("http://"))
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "parameters", "is_supported"),
+    [
+        (socketio.Server, "_handle_event_internal", "sid, eio_sid, data, namespace, id", False),
+        (socketio.Server, "_handle_eio_message", "eio_sid, data, binary", False),
+        (socketio.Server, "_handle_eio_message", "eio_sid, data, binary=False", True),
+        (socketio.Server, "_send_packet", "eio_sid, pkt, volatile=False", False),
+        (socketio.Manager, "enter_room", "namespace, sid, room, eio_sid=None", False),
+    ],
+)
+def test_changed_parameters_of_the_library_are_named(cluster, monkeypatch, owner, name, parameters, is_supported):
+    monkeypatch.setattr(owner, name, eval(f"lambda self, {parameters}: None", {"__name__": owner.__module__}))
+    with contextlib.nullcontext() if is_supported else pytest.raises(StarlingError, match=rf"has changed \S*{name}\("):
+        use_starling(server(), url=cluster.nodes[0].admin, key=WORKER_KEY).close(window=0)
 
 
 async def test_installed_wheel(cluster, urls, clients, tmp_path):

@@ -160,11 +160,13 @@ export function interceptOperations(main: Namespace, standInFor: (adapter: Adapt
 
 /** The steps in which a socket handles its client's events, and ends. */
 export interface SocketSteps {
-  /** Calls the listeners of `onAny`, and then `dispatch`. */
+  /** Calls the listeners of `onAny`, and then socket.io's `dispatch`, which decides when the next two steps run. */
   receive(packet: object): void;
   createAck(id: number): (...args: unknown[]) => void;
-  /** Runs the middleware of `socket.use`, and then the handlers. */
-  dispatch(event: unknown[]): void;
+  /** Runs the middleware of `socket.use`. */
+  runMiddleware(event: unknown[], done: Done): void;
+  /** Calls the handlers of a client's event. */
+  deliver(event: string, args: unknown[]): void;
   /** Emits `disconnecting`, `disconnect` and `error`. */
   announce(event: string, ...args: unknown[]): boolean;
   close(reason: string, description?: unknown): void;
@@ -181,13 +183,12 @@ interface SocketInternals {
   _anyListeners: unknown[] | undefined;
   onevent: SocketSteps["receive"];
   ack: SocketSteps["createAck"];
-  dispatch: SocketSteps["dispatch"];
+  emitUntyped(event: string, ...args: unknown[]): boolean;
   emitReserved: SocketSteps["announce"];
   _onclose: SocketSteps["close"];
-  run(event: unknown[], done: Done): void;
+  run: SocketSteps["runMiddleware"];
   _cleanup(): void;
   newBroadcastOperator(): OperatorInternals;
-  _onerror(error: Error): void;
   notifyOutgoingListeners(packet: object): void;
   packet(packet: object, flags?: object): void;
 }
@@ -206,8 +207,6 @@ export const hasOwnAdapter = (socket: Socket) => ofSocket(socket).adapter !== so
 export const awaitsClientAcks = (socket: Socket) => ofSocket(socket).acks.size > 0;
 export const hasAnyListeners = (socket: Socket) => Boolean(ofSocket(socket)._anyListeners?.length);
 export const hasEventMiddleware = (socket: Socket) => ofSocket(socket).fns.length > 0;
-export const runEventMiddleware = (socket: Socket, event: unknown[], done: Done) => ofSocket(socket).run(event, done);
-export const emitError = (socket: Socket, error: Error) => ofSocket(socket)._onerror(error);
 export const emitEnd = (socket: Socket, event: string, reason: string) => ofSocket(socket).emitReserved(event, reason);
 export const notifyOutgoing = (socket: Socket, packet: object) => ofSocket(socket).notifyOutgoingListeners(packet);
 export const writePacket = (socket: Socket, packet: object, flags?: object) => ofSocket(socket).packet(packet, flags);
@@ -232,6 +231,10 @@ export class StockSteps {
     return this.#base.ack;
   }
 
+  get runMiddleware(): SocketSteps["runMiddleware"] {
+    return this.#base.run;
+  }
+
   get announce(): SocketSteps["announce"] {
     return this.#base.emitReserved;
   }
@@ -246,9 +249,27 @@ export function overrideSteps(prototype: Socket, steps: Partial<SocketSteps> & T
   const internals = ofSocket(prototype);
   if (steps.receive) internals.onevent = steps.receive;
   if (steps.createAck) internals.ack = steps.createAck;
-  if (steps.dispatch) internals.dispatch = steps.dispatch;
+  if (steps.runMiddleware) internals.run = steps.runMiddleware;
+  if (steps.deliver) overrideDelivery(prototype, steps.deliver);
   if (steps.announce) internals.emitReserved = steps.announce;
   if (steps.close) internals._onclose = steps.close;
+}
+
+const DELIVER = Symbol("deliver");
+type Emitter = Pick<SocketInternals, "emitUntyped"> & { [DELIVER]?: SocketSteps["deliver"] };
+
+/** `dispatch` calls `super.emitUntyped`, so only the base class, which stock sockets share, can redirect that call. */
+function overrideDelivery(prototype: Socket, deliver: SocketSteps["deliver"]): void {
+  Reflect.set(prototype, DELIVER, deliver);
+  const base = prototypesOf(prototype).find((it) => Object.hasOwn(it, "emitUntyped")) as Emitter;
+  if (intercepted.has(base)) return;
+  intercepted.add(base);
+  const original = base.emitUntyped;
+  base.emitUntyped = function (this: Emitter, event, ...args) {
+    if (!this[DELIVER]) return original.call(this, event, ...args);
+    this[DELIVER](event, args);
+    return true;
+  };
 }
 
 const SENDER = Symbol("sender");
@@ -435,13 +456,12 @@ export async function missingInSocket(io: Server): Promise<string[]> {
     _anyListeners: "Array",
     onevent: "function",
     ack: "function",
-    dispatch: "function",
+    emitUntyped: "function",
     emitReserved: "function",
     _onclose: "function",
     run: "function",
     _cleanup: "function",
     newBroadcastOperator: "function",
-    _onerror: "function",
     notifyOutgoingListeners: "function",
     packet: "function",
   });

@@ -3,15 +3,7 @@
 import type { Socket } from "socket.io";
 import { connectionOf } from "../engine/connection.js";
 import type { Group, Work } from "../engine/work.js";
-import {
-  emitError,
-  hasAnyListeners,
-  hasEventMiddleware,
-  markSenders,
-  overrideSteps,
-  runEventMiddleware,
-  StockSteps,
-} from "../hosts/socket_io.js";
+import { hasAnyListeners, hasEventMiddleware, markSenders, overrideSteps, StockSteps } from "../hosts/socket_io.js";
 import { performance } from "../timers.js";
 
 /** For a socket that is resumable or recoverable. */
@@ -78,17 +70,26 @@ function addTracking(prototype: Socket, base: Socket, hooks: SessionHooks | unde
         send(...args);
       };
     },
-    dispatch(event) {
-      if (!hasEventMiddleware(this)) return process.nextTick(runHandlers, this, event);
-      let group: Group | undefined = workOf(this).begin("delivery");
-      runEventMiddleware(this, event, (error) =>
-        process.nextTick(() => {
-          workOf(this).end(group);
-          group = undefined;
-          if (error) emitError(this, error);
-          else runHandlers(this, event);
-        }),
-      );
+    runMiddleware(event, done) {
+      if (!hasEventMiddleware(this)) return stock.runMiddleware.call(this, event, done);
+      const work = workOf(this);
+      let group: Group | undefined = work.begin("delivery");
+      const end = () => {
+        work.end(group);
+        group = undefined;
+      };
+      stock.runMiddleware.call(this, event, (error) => {
+        try {
+          done(error);
+        } finally {
+          // The handlers begin within `done` or in a tick that it has queued, depending on the release of socket.io.
+          process.nextTick(end);
+        }
+      });
+    },
+    deliver(event, args) {
+      if (!hasHandler(this, event)) timingsOf(this)?.noteUnhandled(event);
+      workOf(this).emit(this, event, args);
     },
     announce(event, ...args) {
       if (event === "error") return stock.announce.call(this, event, ...args);
@@ -96,13 +97,6 @@ function addTracking(prototype: Socket, base: Socket, hooks: SessionHooks | unde
       return true;
     },
   });
-}
-
-function runHandlers(socket: Socket, event: unknown[]): void {
-  if (!socket.connected) return;
-  const name = event[0] as string;
-  if (!hasHandler(socket, name)) timingsOf(socket)?.noteUnhandled(name);
-  workOf(socket).emit(socket, name, event.slice(1));
 }
 
 /** The package socketio-wildcard repeats each event under the name `*`. */

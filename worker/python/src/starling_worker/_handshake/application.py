@@ -7,42 +7,10 @@ from typing import Any
 import socketio
 
 from .._base.errors import StarlingError
-from .._launch.placement import NEEDS_VERSION
 from .._wire.fields import Json
+from .members import check_members
 
 NO_INSTRUMENT = "instrument() does not work behind Starling: remove it, and use the nodes' Admin UI"
-# The parts of python-socketio and python-engineio that this package uses and that are not public.
-_SEAMS = (
-    "_binary_packet",
-    "_handle_disconnect",
-    "_handle_eio_connect",
-    "_handle_eio_disconnect",
-    "_handle_eio_message",
-    "_handle_event_internal",
-    "_send_packet",
-    "_trigger_event",
-    "environ",
-    "not_handled",
-    "packet_class",
-    "eio._cors_allowed_origins",
-    "eio._cors_headers",
-    "eio._generate_sid_cookie",
-    "eio._handle_connect",
-    "eio._ok",
-    "eio._trigger_event",
-    "eio._unauthorized",
-    "eio.generate_id",
-    "eio.sockets",
-    "eio.transports",
-    "manager._generate_ack_id",
-    "manager.basic_close_room",
-    "manager.basic_disconnect",
-    "manager.basic_enter_room",
-    "manager.basic_leave_room",
-    "manager.callbacks",
-    "manager.pre_disconnect",
-    "manager.rooms",
-)
 _CODEC = ("encode", "decode", "ext_hook")
 
 
@@ -65,8 +33,7 @@ class Application:
             path = path or middleware.engineio_path
         if not isinstance(server, (socketio.Server, socketio.AsyncServer)):
             raise TypeError("use_starling needs a socketio.Server, a socketio.AsyncServer or a flask_socketio.SocketIO")
-        if missing := [seam for seam in _SEAMS if not _has(server, seam)]:
-            raise StarlingError("unsupported", f"{NEEDS_VERSION}, and this one lacks {', '.join(missing)}")
+        check_members(server)
         if hasattr(server.manager, "_timestamps"):
             # The wrappers that `instrument()` installs depend on Engine.IO's own sockets, and would fail for every
             # client.
@@ -90,11 +57,6 @@ class Application:
             origins = [origins] if isinstance(origins, str) else origins
             pairs.append(("cors_allowed_origins", sorted(origins), sorted(node["cors_origins"])))
         return [f"{name} is {ours!r} here and {theirs!r} on the node" for name, ours, theirs in pairs if ours != theirs]
-
-
-def _has(owner: object, path: str) -> bool:
-    name, _, rest = path.partition(".")
-    return hasattr(owner, name) and (not rest or _has(getattr(owner, name), rest))
 
 
 def _parser(packet_class: Any) -> str:
