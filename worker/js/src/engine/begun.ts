@@ -4,13 +4,15 @@
 //
 // Async hooks record them, because calling `then` on a promise would hide its unhandled rejection.
 //
-// Invariant: the hooks are enabled only after a handler has joined a room, and during the call of a handler that is
-// likely to join one.
+// Invariant: the hooks are enabled only after a handler has joined a room, during the call of a handler that is likely
+// to join one, and from such a handler's timeout until its replay, for at most `HANDLER_MS`.
 
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
 import { delayOf, isPending } from "../hosts/node.js";
-import { isOwnTimer, performance } from "../timers.js";
+import { clearTimeout, isOwnTimer, performance, setTimeout } from "../timers.js";
+import { Timeouts } from "./timeouts.js";
+import { HANDLER_MS } from "./work.js";
 
 /**
  * For how long after a join the handler's pending promises and timers can delay the replay of the room's stored events.
@@ -25,10 +27,10 @@ type Begun = Promise<unknown> | { timer: NodeJS.Timeout; since: number };
 const current = new AsyncLocalStorage<Handler | undefined>();
 /** For each event name whose handler has run, whether any of those runs has joined a room. */
 const hasJoined = new Map<string, boolean>();
+const timeouts = new Timeouts();
 const timerHook = createHook({
   init(_id, type, _trigger, timer) {
-    if (type === "Timeout" && !isOwnTimer())
-      current.getStore()?.note({ timer: timer as NodeJS.Timeout, since: performance.now() });
+    if (type === "Timeout" && !isOwnTimer()) noteTimer(timer as NodeJS.Timeout);
   },
   trackPromises: false,
 });
@@ -38,7 +40,19 @@ let stopPromiseHook: (() => void) | undefined;
 function addRecorder(): void {
   if (recorders++ > 0) return;
   timerHook.enable();
-  stopPromiseHook = promiseHooks.onInit((promise) => current.getStore()?.note(promise)) as () => void;
+  timeouts.observeRaces();
+  stopPromiseHook = promiseHooks.onInit(notePromise) as () => void;
+}
+
+function notePromise(promise: Promise<unknown>, parent: Promise<unknown> | undefined): void {
+  if (timeouts.isEnteringRace) return;
+  if (parent) timeouts.noteReaction(parent);
+  if (current.getStore()?.note(promise)) timeouts.notePromise(promise, parent, notePromise);
+}
+
+function noteTimer(timer: NodeJS.Timeout): void {
+  const handler = current.getStore();
+  if (handler?.note({ timer, since: performance.now() }) && timeouts.noteTimer(timer)) handler.watchTimeouts();
 }
 
 function removeRecorder(): void {
@@ -49,10 +63,10 @@ function removeRecorder(): void {
 
 /**
  * Whether a promise or a timer is still pending. An interval counts as pending until its first run. A timer with a
- * delay above `BEGUN_MS` never counts.
+ * delay above `BEGUN_MS` never counts, nor does a cancelled timeout.
  */
 function isOpen(begun: Begun): boolean {
-  if (!("timer" in begun)) return isPending(begun);
+  if (!("timer" in begun)) return !timeouts.isCancelled(begun) && isPending(begun);
   const delay = delayOf(begun.timer);
   return delay !== undefined && delay <= BEGUN_MS && performance.now() < begun.since + delay;
 }
@@ -66,6 +80,7 @@ export class Handler {
   #begun: Begun[] = [];
   #hasOverflowed = false;
   #recorders = 0;
+  #stopWatching: (() => void) | undefined;
 
   constructor(owner: object, event: string) {
     this.owner = owner;
@@ -108,13 +123,28 @@ export class Handler {
     removeRecorder();
   }
 
-  note(begun: Begun): void {
-    if (this.#recorders === 0 || this.#hasOverflowed) return;
+  /** Keeps the hooks enabled for as long as the handler can join a room, to notice later reactions on its timeouts. */
+  watchTimeouts(): void {
+    if (this.#stopWatching) return;
+    const stop = () => {
+      clearTimeout(timer);
+      this.#stopWatching = undefined;
+      removeRecorder();
+    };
+    const timer = setTimeout(stop, Math.max(1, this.since + HANDLER_MS - performance.now())).unref();
+    this.#stopWatching = stop;
+    addRecorder();
+  }
+
+  /** Returns whether the handler is recording. */
+  note(begun: Begun): boolean {
+    if (this.#recorders === 0 || this.#hasOverflowed) return false;
     if (this.#begun.length === BEGUN_MAX) {
       this.#begun = this.#begun.filter(isOpen);
       this.#hasOverflowed = this.#begun.length > BEGUN_MAX / 2;
     }
     this.#begun.push(begun);
+    return true;
   }
 
   hasOpenWork(): boolean {
@@ -127,7 +157,9 @@ export class Handler {
    * alive.
    */
   forget(): void {
-    if (this.#recorders === 0) this.#begun = [];
+    if (this.#recorders > 0) return;
+    this.#begun = [];
+    this.#stopWatching?.();
   }
 
   #record(): void {

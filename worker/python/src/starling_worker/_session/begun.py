@@ -15,6 +15,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable
+from concurrent import futures
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
@@ -68,10 +69,29 @@ def observe() -> None:
 @functools.cache
 def _observe_threads() -> None:
     _wrap(threading.Thread, "start", lambda handler, _, args: _note_thread(handler, args[0]))
+    _observe_pools()
     if gevent := sys.modules.get("gevent"):
         gevent.Greenlet.add_spawn_callback(_note_greenlet)
     if greenthread := sys.modules.get("eventlet.greenthread"):
         _wrap(greenthread.GreenThread, "__init__", lambda _, __, args: _note_greenlet(args[0]))
+
+
+def _observe_pools() -> None:
+    """Records a pool's calls instead of its threads, which outlive the call for which they were started."""
+    original: Callable[..., Any] = futures.ThreadPoolExecutor.submit
+
+    @functools.wraps(original)
+    def submit(*args: Any, **kwargs: Any) -> Any:
+        token = current_handler.set(None)
+        try:
+            future = original(*args, **kwargs)
+        finally:
+            current_handler.reset(token)
+        if handler := recent_handler():
+            _note_future(handler, future, None)
+        return future
+
+    futures.ThreadPoolExecutor.submit = submit  # type: ignore[method-assign]
 
 
 def _wrap(owner: object, name: str, note: Callable[[Handler, Any, tuple[Any, ...]], None]) -> None:
@@ -93,7 +113,7 @@ def recent_handler() -> Handler | None:
     return handler if handler and time.monotonic() - handler.start < HANDLER_SECONDS else None
 
 
-def _note_future(handler: Handler, future: "asyncio.Future[object]", _: object) -> None:
+def _note_future(handler: Handler, future: "asyncio.Future[object] | futures.Future[object]", _: object) -> None:
     reference = weakref.ref(future)
     handler.note(lambda: (alive := reference()) is not None and not alive.done())
 
