@@ -41,7 +41,7 @@ export interface Run {
   hasStopSignal?: boolean;
   /** Whether the preload is starting a worker, and would restore the stock server after an error. */
   isStartingWorker?: boolean;
-  /** Present if other processes have clients that this one's first operations concern. */
+  /** Present once the process has loaded a supported socket.io. */
   early?: EarlyOperations;
   /** The one Socket.IO server of this process that is a worker. `dismiss` ends its connection to the supervisor. */
   takeover?: { io: Server; worker: Worker; options: StarlingOptions; dismiss?(): void };
