@@ -18,6 +18,7 @@
 //! | `clocks` | How far the peers' clocks are from this node's |
 //! | `output` | The frames that wait to be sent on a link |
 //! | `admissions` | Whether a worker admits its new clients |
+//! | `calls` | How a worker has handled each event name |
 //! | `profile` | Which workers may serve clients |
 //! | `registry` | The links of this node |
 //! | `placement` | The shard whose thread reads and writes each link |
@@ -41,6 +42,7 @@
 
 pub(crate) mod admissions;
 pub(crate) mod batch;
+pub(crate) mod calls;
 pub(crate) mod causes;
 pub(crate) mod census;
 pub(crate) mod choice;

@@ -49,6 +49,8 @@ pub(crate) enum Trial {
     Joins(load::Options),
     /// Measure the cost of keeping the sessions of 10,000 disconnected clients for recovery.
     Waiting(load::Options),
+    /// Kill an instance whose users write, in Node.js and Python; 95 % of them must recover.
+    Writers(scripts::Writers),
     /// Measure the effect of 1,000 members that stop reading on the server and on the other members.
     Stalled(load::Options),
     /// Offer ten times a node's capacity for 20 seconds; measures refusals, memory and recovery time.
@@ -115,6 +117,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Crowd(options) => bench::crowd::command(options),
         Trial::Joins(options) => load::command("joins", &load::JOINS, options),
         Trial::Waiting(options) => load::command("waiting", &load::WAITING, options),
+        Trial::Writers(options) => scripts::run_on_machines("tests/workers/cluster/writers_trial.mjs", options),
         Trial::Stalled(options) => load::command("stalled", &load::STALLED, options),
         Trial::Overload(options) => load::command("overload", &load::OVERLOAD, options),
         Trial::HotRoom => scripts::run("tests/limits/hot_room.mjs", &()),

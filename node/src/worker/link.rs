@@ -6,7 +6,6 @@
 //!   acks for broadcasts and relayed messages are dropped before they are queued.
 
 pub(crate) mod busy;
-pub(crate) mod calls;
 mod duty;
 mod silence;
 pub(crate) mod wait;
@@ -25,9 +24,10 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::{busy::Busy, calls::Calls, duty::Duty, silence::Silence, wait::Wait};
+use self::{busy::Busy, duty::Duty, silence::Silence, wait::Wait};
 use super::{
     admissions::Admissions,
+    calls::Calls,
     command::{Hello, Start},
     continuity::Reached,
     event::Event,

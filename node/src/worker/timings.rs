@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{exception::Exception, link::calls::CallCounts};
+use super::{calls::CallCounts, exception::Exception};
 use crate::metrics::{Durations, Metrics};
 
 #[derive(Debug, Default, Deserialize)]

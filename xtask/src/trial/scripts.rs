@@ -285,6 +285,23 @@ pub(crate) struct Replay {
     rooms: u32,
 }
 
+/// Options of `cargo xtask trial writers`.
+#[derive(Args, Serialize)]
+pub(crate) struct Writers {
+    /// Kills for each language, each in a new cluster.
+    #[arg(long, default_value_t = 6)]
+    kills: u32,
+    /// Users of the killed instance. Each writes five times a second.
+    #[arg(long, default_value_t = 24)]
+    users: u32,
+    /// Only this language.
+    #[arg(long, value_parser = ["node", "python"])]
+    language: Option<String>,
+    /// All users write at once, and the kill follows the first reply.
+    #[arg(long)]
+    burst: bool,
+}
+
 /// Options of `cargo xtask trial replay-memory`.
 #[derive(Args, Serialize)]
 pub(crate) struct ReplayMemory {

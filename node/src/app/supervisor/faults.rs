@@ -12,7 +12,7 @@ use std::{
 use crate::{
     metrics::events::{OTHER, Totals},
     state::NodeState,
-    worker::link::{Link, calls::CallCounts},
+    worker::{calls::CallCounts, link::Link},
 };
 
 const EVENTS_MAX: usize = 3;
