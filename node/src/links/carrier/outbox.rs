@@ -191,6 +191,17 @@ mod tests {
     }
 
     #[test]
+    fn a_peer_with_frames_of_its_own_is_flushed_before_one_with_recipients() {
+        let mut outbox = Outbox::new(1_000);
+        outbox.push_own("report".into(), false);
+        let with_own = outbox.rank();
+        drain(&mut outbox, clock::now());
+        let idle = outbox.rank();
+        outbox.note_rooms(&[]);
+        assert!(with_own < outbox.rank() && outbox.rank() < idle);
+    }
+
+    #[test]
     fn volatile_frames_are_dropped_before_the_link_overflows() {
         let mut outbox = Outbox::new(1_000);
         outbox.push_own(vec![0; 300].into(), false);
