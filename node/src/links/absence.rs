@@ -45,7 +45,7 @@ pub(crate) async fn watch(context: &Context) {
     context.workers.completed().await;
     let (serving_since, mut due, mut view) = (clock::now(), clock::now(), 0);
     loop {
-        context.workers.tails().tick(clock::now());
+        context.workers.tails().tick(context.pressure.bulk_bytes_max(), clock::now());
         let has_changed = std::mem::replace(&mut view, mesh.view().version) != view;
         let has_absent = context.workers.continuity().awaits_return(clock::now());
         if has_changed || has_absent || due <= clock::now() {

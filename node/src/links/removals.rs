@@ -184,31 +184,36 @@ async fn settle(context: &Context, (source, position): Cause) {
         outstanding.iter().flat_map(|bulks| bulks.iter()).for_each(|bulk| prevent_recovery(context, bulk));
         // `None` makes the shards close all sockets. That happens if the missing operations are unknown, or too many to
         // record.
-        let recorded = outstanding.filter(|bulks| causes.overtake(source, bulks));
+        let recorded = outstanding.filter(|bulks| causes.overtake(source, bulks, context.pressure.bulk_bytes_max()));
         context.send_to_shards(|| WorkerMessage::Overdue(source, recorded.clone()));
     }
     causes.settle((source, upto));
 }
 
-/// Requests a worker's or emitter's bulk operations after the position `after` from the peers, retrying until a reply
+/// Requests a worker's or emitter's bulk operations after the position `after` from the peers, page by page, until one
 /// includes `removal`. Returns the position up to which the list is complete, and the list.
-async fn request_missed(context: &Context, removal: Cause, after: u64, is_known: bool) -> (u64, Vec<Arc<Bulk>>) {
-    let (sender, position) = (id_of(removal.0), removal.1);
-    loop {
-        let requests = context.live_peers().into_iter().map(|node| audit::removals(context, node, &sender, after));
-        let mut replies = FuturesUnordered::from_iter(requests);
+async fn request_missed(context: &Context, removal: Cause, mut after: u64, is_known: bool) -> (u64, Vec<Arc<Bulk>>) {
+    let (source, position) = removal;
+    let sender = id_of(source);
+    let mut missed = Vec::new();
+    'pages: while after < position {
+        let peers = context.live_peers().into_iter();
+        let mut replies = FuturesUnordered::from_iter(peers.map(|node| audit::removals(context, node, &sender, after)));
         let mut is_unknown = !is_known && !replies.is_empty();
         while let Some(reply) = replies.next().await {
             is_unknown &= matches!(reply, Ok(None));
-            if let Some(missed) = reply.ok().flatten().filter(|it| it.upto >= position).and_then(Missed::decode) {
-                return missed;
+            if let Some((upto, page)) = reply.ok().flatten().filter(|it| it.upto > after).and_then(Missed::decode) {
+                missed.extend(page);
+                after = upto;
+                continue 'pages;
             }
         }
         if is_unknown {
-            return (position, Vec::new());
+            return (position, missed);
         }
         sleep(REQUEST_PAUSE).await;
     }
+    (after, missed)
 }
 
 /// Prevents the recovery of the sessions that a timed-out bulk operation selects, because this node's journal lacks

@@ -207,6 +207,12 @@ impl Pressure {
         bytes.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
 
+    /// The most bytes of bulk joins, leaves and disconnects that the node keeps for peers that lack them. It may keep as
+    /// many again of those that it lacks itself.
+    pub(crate) fn bulk_bytes_max(&self) -> usize {
+        (self.backlog_bytes_max() / 2).min(64 << 20)
+    }
+
     /// Updates the totals of [`Pressure::held_by_shards`] when one shard's memory use has changed from `before` to
     /// `after`.
     pub(crate) fn replace_held(&self, before: Shares, after: Shares) {

@@ -153,9 +153,9 @@ impl Causes {
     }
 
     /// Records bulk joins, leaves and disconnects of the worker or emitter feed `source` for which the wait has timed
-    /// out, so that later operations now go first. Returns false if there are too many to record.
-    pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
-        self.0.lock().overtake(source, bulks)
+    /// out, so that later operations now go first. Returns false if those of all senders would exceed `bytes_max`.
+    pub(crate) fn overtake(&self, source: u64, bulks: &[Arc<Bulk>], bytes_max: usize) -> bool {
+        self.0.lock().overtake(source, bulks, bytes_max)
     }
 
     /// Whether this node has stopped waiting for this bulk join, leave or disconnect, so that later operations may have

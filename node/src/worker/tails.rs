@@ -187,9 +187,12 @@ impl Tails {
         Some(state.removals.since(after, state.end.last))
     }
 
-    /// Drops old frames, and the tails whose links ended long ago.
-    pub(crate) fn tick(&self, now: Instant) {
-        let (mut tails, mut ended) = (self.0.lock(), Vec::new());
+    /// Drops old frames, and the tails whose links ended long ago. The bulk operations of all senders share
+    /// `bulk_bytes_max`.
+    pub(crate) fn tick(&self, bulk_bytes_max: usize, now: Instant) {
+        let mut tails = self.0.lock();
+        let mut ended = Vec::new();
+        let bulk_bytes: usize = tails.values().map(|shared| shared.lock().removals.bytes()).sum();
         for (sender, shared) in tails.iter() {
             let mut state = shared.lock();
             if state.seen.0 != state.end.visible {
@@ -198,7 +201,10 @@ impl Tails {
             if now >= state.rotated_at + SEGMENT_TIME {
                 state.rotated_at = now;
                 state.rotate();
+                state.removals.age();
             }
+            let of_others = bulk_bytes.saturating_sub(state.removals.bytes());
+            state.removals.limit_to(bulk_bytes_max.saturating_sub(of_others));
             if Arc::strong_count(shared) > 1 {
                 state.linked_at = now;
             } else {

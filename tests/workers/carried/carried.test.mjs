@@ -160,6 +160,26 @@ test("a node stops waiting for an earlier event that cannot reach it, and closes
   await assertNothingLost(load);
 });
 
+test("thousands of late joins close only the connection that one of them concerns", async (t) => {
+  const { instances } = await cluster(t, "node");
+  await allOverQuic(instances);
+  const [teacher, writer, bystander, student] = await Promise.all([0, 1, 2, 2].map((at) => member(instances[at])));
+  const users = Array.from({ length: Number(process.env.JOINS ?? 6000) }, () => `user:${crypto.randomUUID()}`);
+  users[users.length / 2] = student.socket.id;
+  const { machine } = instances[2];
+  const chain = `chain input { type filter hook input priority 0; ip saddr ${instances[0].machine.address} drop; }`;
+  assert.equal((await machine.run(["nft", `table ip cut { ${chain}; }`])).code, 0);
+  while (users.length > 0) await teacher.socket.emitWithAck("enrol", users.splice(0, 3000), `course:${crypto.randomUUID()}`);
+  await teacher.send("request", 1);
+  await writer.has(1);
+  await writer.send("request", 2);
+  await waitFor("the event or a disconnect", () => bystander.ids.length > 0 || bystander.socket.disconnected, WAIT_MS);
+  await machine.run(["nft", "delete table ip cut"]);
+  assert.equal(await metric(instances[2], 'worker_gap_closes_total{cause="link"}'), 1);
+  await bystander.has(2);
+  assert.equal(student.ids.includes(2), false);
+});
+
 test("a node that was paused while its only peer stopped closes the clients that may have missed events", async (t) => {
   const { instances } = await cluster(t, "node", undefined, 2);
   await allOverQuic(instances);

@@ -12,6 +12,10 @@ io.on("connection", (socket) => {
     deliver(room, kind, id);
     ack();
   });
+  socket.on("enrol", (users, room, ack) => {
+    for (const user of users) io.in(user).socketsJoin(room);
+    ack();
+  });
   socket.on("exit", (room, kind, id, ack) => {
     io.to(room).emit("event", kind, id);
     ack();

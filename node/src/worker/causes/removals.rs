@@ -21,8 +21,6 @@ use crate::worker::command::Bulk;
 /// operations. This equals the time for which peers keep the operations of a worker that has ended.
 const NAMED_FOR: Duration = Duration::from_secs(600);
 const SENDERS_MAX: usize = 1_024;
-/// The most bytes of timed-out bulk operations that are remembered for one worker or emitter feed.
-const OVERTAKEN_BYTES_MAX: usize = 1 << 20;
 
 /// For each worker and emitter feed, the position of its last bulk join, leave or disconnect, and when that arrived.
 #[derive(Debug, Default)]
@@ -107,6 +105,13 @@ struct Overtaken {
     arrived: Weak<Bulk>,
 }
 
+impl Overtaken {
+    fn bytes(bulk: &Bulk) -> usize {
+        let names = named_rooms(bulk).map(|name| size_of::<ByteString>() + name.len());
+        size_of::<Overtaken>() + size_of::<Bulk>() + bulk.target.namespace.len() + names.sum::<usize>()
+    }
+}
+
 impl BulkProgress {
     pub(super) fn push(&mut self, bulk: &Arc<Bulk>) {
         self.forget_applied();
@@ -124,21 +129,25 @@ impl BulkProgress {
         self.settled = self.settled.max(position);
     }
 
-    /// Remembers the timed-out `bulks`. `passed` is the last position sent to the shards. If the list then exceeds
-    /// `OVERTAKEN_BYTES_MAX`, clears it and returns false.
-    pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>], passed: u64) -> bool {
-        self.forget_overtaken(passed);
+    /// Remembers the timed-out `bulks`. If the new ones need more than `free` bytes, clears the list and returns false.
+    pub(super) fn overtake(&mut self, bulks: &[Arc<Bulk>], mut free: usize) -> bool {
         for bulk in bulks.iter().filter(|bulk| !bulk.is_notice()) {
             if self.overtaken.last().is_none_or(|last| last.copy.position < bulk.position) {
+                let Some(rest) = free.checked_sub(Overtaken::bytes(bulk)) else {
+                    self.overtaken = Vec::new();
+                    return false;
+                };
+                free = rest;
                 self.overtaken.push(Overtaken { copy: Arc::new(Bulk::clone(bulk)), arrived: Arc::downgrade(bulk) });
             }
         }
-        let names = self.overtaken.iter().flat_map(|it| named_rooms(&it.copy).chain([&it.copy.target.namespace]));
-        let fits = names.map(|name| size_of::<Bulk>() + name.len()).sum::<usize>() <= OVERTAKEN_BYTES_MAX;
-        if !fits {
-            self.overtaken = Vec::new();
-        }
-        fits
+        true
+    }
+
+    /// The size of the timed-out bulk operations that are still needed. `passed` is the last position sent to the shards.
+    pub(super) fn overtaken_bytes(&mut self, passed: u64) -> usize {
+        self.forget_overtaken(passed);
+        self.overtaken.iter().map(|it| Overtaken::bytes(&it.copy)).sum()
     }
 
     /// The timed-out bulk operations that name one of the rooms in `later`, whose members a later operation has
@@ -159,6 +168,10 @@ impl BulkProgress {
     /// last operation that the shards have been sent.
     pub(super) fn reached(&mut self, passed: u64) -> u64 {
         self.forget_applied();
+        if self.overtaken.last().is_some_and(|last| last.copy.position <= passed && last.arrived.strong_count() == 0) {
+            self.forget_overtaken(passed);
+            self.overtaken.shrink_to_fit();
+        }
         let applied = self.unapplied.front().map_or(passed, |(position, _)| passed.min(position.saturating_sub(1)));
         applied.max(self.settled)
     }

@@ -155,8 +155,10 @@ impl Table {
         }
     }
 
-    pub(super) fn overtake(&mut self, source: u64, bulks: &[Arc<Bulk>]) -> bool {
-        self.senders.get_mut(&source).is_none_or(|sender| sender.removals.overtake(bulks, sender.passed))
+    pub(super) fn overtake(&mut self, source: u64, bulks: &[Arc<Bulk>], bytes_max: usize) -> bool {
+        let held: usize = self.senders.values_mut().map(|sender| sender.removals.overtaken_bytes(sender.passed)).sum();
+        let free = bytes_max.saturating_sub(held);
+        self.senders.get_mut(&source).is_none_or(|sender| sender.removals.overtake(bulks, free))
     }
 
     pub(super) fn is_overtaken(&self, (source, position): Cause) -> bool {

@@ -165,7 +165,7 @@ fn timed_out_bulk_operations_are_kept_up_to_a_size_limit_and_until_they_are_appl
         Arc::new(Bulk { target: Target::default(), action, position })
     };
     let mut cause = scene.link(CAUSE, 2);
-    assert!(scene.causes.overtake(CAUSE, &[1, 2, 3].map(leave)));
+    assert!(scene.causes.overtake(CAUSE, &[1, 2, 3].map(leave), 1 << 20));
     let arrived = leave(1);
     cause.note_removal(&arrived);
     cause.collect(1);
@@ -173,8 +173,8 @@ fn timed_out_bulk_operations_are_kept_up_to_a_size_limit_and_until_they_are_appl
     assert_eq!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9)))[0].1.len(), 3);
     assert_eq!([1, 4].map(|position| scene.causes.is_overtaken((CAUSE, position))), [true, false]);
     drop(arrived);
-    assert!(scene.causes.overtake(CAUSE, &[leave(4)]));
+    assert!(scene.causes.overtake(CAUSE, &[leave(4)], 1 << 20));
     assert_eq!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9)))[0].1.len(), 3);
-    assert!(!scene.causes.overtake(CAUSE, &[leave(5)]));
+    assert!(!scene.causes.overtake(CAUSE, &[leave(5)], 1 << 20));
     assert!(scene.causes.affected_by(EFFECT, ChangedRooms::from(&*leave(9))).is_empty());
 }

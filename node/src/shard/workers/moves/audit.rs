@@ -122,8 +122,8 @@ pub(crate) async fn last_removals(context: &Context) -> Option<Stamp> {
     replies.iter().any(Result::is_ok).then(|| replies.into_iter().flatten().flatten().collect())
 }
 
-/// Requests from `node` the bulk joins, leaves and disconnects that the worker or emitter `sender` issued after
-/// position `after`. The reply is `None` if that node keeps no recent operations of the sender.
+/// Requests from `node` a page of the bulk joins, leaves and disconnects that the worker or emitter `sender` issued
+/// after position `after`. The reply is `None` if that node keeps no recent operations of the sender.
 pub(crate) async fn removals(
     context: &Context,
     node: NodeId,
