@@ -47,7 +47,7 @@ describe("a check", { concurrency: 4 }, () => {
     for (const tab of [await app.tab(), await app.tab()]) await tab.emitWithAck("join", "alerts");
     await app.answer("y");
     await app.answer("y");
-    await app.ends(4, /room memberships: 4 before, 2 after[^]*FAULT: .* the room "alerts": .* --recover\n$/);
+    await app.ends(4, /room memberships: 4 before, 2 after[^]*FAULT: .* the room "alerts": .* --recover\. .* memory, .* --linger`\n$/);
   });
 
   test("asks again until a room spans two processes, and then passes with the command for `start`", async (t) => {
@@ -79,7 +79,7 @@ describe("a check", { concurrency: 4 }, () => {
   test("advises route_by if the user reports a problem before the deploy", async (t) => {
     const app = await check(t, chat());
     await app.answer("n");
-    await app.ends(4, /FAULT: .*route_by.*--workers 1/);
+    await app.ends(4, /then reload one\.[^]*FAULT: .*route_by.*--workers 1/);
   });
 
   test("finds a Python handler that raises after its socket has moved, and advises against --resume if the user then reports a problem", async (t) => {

@@ -43,7 +43,7 @@ describe("a deploy", { concurrency: true }, () => {
     await Promise.all((await users(t, app)).map((user) => user.emitWithAck("join", "alerts")));
     const output = await app.deploy("restart");
     assert.match(output, /room memberships: 12 before, 8 after/);
-    assert.match(output, /warning: the clients did not return to the room "alerts": .* --recover\n/);
+    assert.match(output, /warning: the clients did not return to the room "alerts": .* --recover\. .* --linger`\n/);
     await app.until(() => app.output.includes("did not return to their rooms"));
     assert.doesNotMatch(app.output, /alerts/);
   });

@@ -25,8 +25,9 @@ use crate::{
     },
 };
 
-const FIRST: &str =
-    "Open the page as two users, and act in each tab. Does each tab show the other's presence and action?";
+/// The reload shows state that a process gives to a page when it loads, and that the other processes lack.
+const FIRST: &str = "Open the page as two users, act in each tab, and then reload one. Does each tab show the other's \
+                     presence and action, and did the reload bring back all that it should?";
 const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for a worker's next report of events without a handler. A worker sends one every second.

@@ -144,14 +144,19 @@ impl<'a> Count<'a> {
 
     /// Advice for the operator on how to keep clients from losing their rooms in a deploy. It omits `--recover` if that
     /// flag is already on, or is unavailable because the application keeps its own adapter.
-    fn remedy(&self) -> &'static str {
+    fn remedy(&self) -> String {
         let adapter = self.node.application.sharing().report(Instant::now().into_std()).and_then(|it| it.adapter);
         let recovers = self.node.workers.links().iter().any(|link| !link.is_foreign() && link.hello().recover);
-        match (recovers || adapter.is_some_and(|adapter| adapter.mode == AdapterMode::Keep), self.is_check) {
+        let rejoin = match (recovers || adapter.is_some_and(|adapter| adapter.mode == AdapterMode::Keep), self.is_check)
+        {
             (true, _) => "let the page join at each `connect`",
             (false, true) => "let the page join at each `connect`, or check again with --recover",
             (false, false) => "let the page join at each `connect`, or start with --recover",
-        }
+        };
+        format!(
+            "{rejoin}. That does not keep a game or a document in the process's memory, which needs workers.route_by \
+             and `starling reload --linger`"
+        )
     }
 
     /// What the operator can do if the application has refused many of the returning clients.
