@@ -37,7 +37,7 @@ jobs:
           sed --in-place 's/==[^ ;]*//' worker/python/requirements-dev.txt
           cd worker/js
           npm install --package-lock-only --save-dev socket.io@latest socket.io-client@latest
-          npm update --package-lock-only
+          npm update --package-lock-only engine.io engine.io-client engine.io-parser socket.io-adapter socket.io-parser
       - run: cargo xtask test --quick --only worker-js --only worker-py --keep-going
 
   advisories:
