@@ -144,7 +144,7 @@ pub(crate) async fn run(context: &Context) {
 
 async fn count_keys(context: &Context) {
     let (mut splits, mut due) = (Splits::default(), clock::now() + COUNT_INTERVAL);
-    while context.settings().config.workers.route_by.is_some() {
+    while context.settings().config.workers.has_keys() {
         let _ = timeout(due.saturating_duration_since(clock::now()), context.workers.census_wanted().notified()).await;
         let began = clock::now();
         let links = context.workers.links().into_iter().filter(|link| !link.has_ended());
