@@ -77,7 +77,7 @@ mod terms;
 mod tests;
 mod tick;
 
-pub use api::{Answer, Change, Config, Member, Output, Publish, Roster, WriteStage};
+pub use api::{Answer, Change, Config, Member, Output, Publish, Roster, StoreFaults, WriteStage};
 use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
 use context::{Context, Due};
@@ -188,6 +188,11 @@ impl Slots {
     /// `queued` grows, and at `limit` replicas stop acknowledging, which stops their owners.
     pub fn set_store_queue(&mut self, queued: usize, limit: usize) {
         self.cx.stores.set_queue(queued, limit);
+    }
+
+    /// Whether the stores of this node and of its linked peers accept writes.
+    pub fn store_faults(&self) -> StoreFaults {
+        self.cx.stores.faults()
     }
 
     /// Whether `poll_output` may have an output to return.

@@ -29,6 +29,7 @@
 //! | `repeated` | Warns about broadcasts that several workers each send |
 //! | `replayed` | Decides which named events are stored for a replay |
 //! | `retaining` | Stores the events of `replay.retain` |
+//! | `outdated_values` | Replicates and saves the list of the retained events that a failed write has left outdated |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod absence;
@@ -45,6 +46,7 @@ mod faults;
 mod journaling;
 mod liveness;
 pub(crate) mod machines;
+pub(crate) mod outdated_values;
 pub(crate) mod pauses;
 pub(crate) mod presence_use;
 mod queries;

@@ -232,3 +232,15 @@ pub enum WriteStage {
     /// The write is synced to disk, so it also survives a power cut.
     Durable,
 }
+
+/// How many stores of the cluster accept no writes, as one shard knows it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StoreFaults {
+    /// Every store works.
+    #[default]
+    None,
+    /// A slot accepts publishes once it has moved to a working store.
+    Some,
+    /// No slot accepts publishes.
+    All,
+}

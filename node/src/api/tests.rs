@@ -10,7 +10,10 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
-use crate::shard::handler::{NoHandler, Node};
+use crate::{
+    shard::handler::{NoHandler, Node},
+    state::health::StoreTrouble,
+};
 
 struct SingleNode;
 
@@ -129,7 +132,7 @@ async fn a_node_is_started_when_it_can_serve_and_ready_when_it_should() {
     assert_eq!(body, json!({"ok": false, "checks": checks}));
     state.health.set(Condition::Joined, true);
     assert_eq!(get(&state, "/readyz").await.0, StatusCode::OK);
-    state.health.set_store(Some("the disk is full"));
+    state.health.set_store(Some(StoreTrouble { why: "the disk is full".to_owned(), is_served: false }));
     let (status, body) = get(&state, "/readyz").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(body["checks"][0], json!({"name": "store_open", "ok": false, "why": "the disk is full"}));

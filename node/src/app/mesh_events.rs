@@ -31,7 +31,10 @@ use crate::{
         revocation::Revocations,
     },
     extensions::backend::{Webhooks, socket_backup},
-    links::{directory, machines, presence_use::PresenceUse, readiness::baseline, session, vetting::Vetting},
+    links::{
+        directory, machines, outdated_values::OutdatedValues, presence_use::PresenceUse, readiness::baseline, session,
+        vetting::Vetting,
+    },
     metrics,
     runtime::{clock, mailbox},
     shard::{
@@ -176,6 +179,7 @@ impl Peers {
                     directory::KIND => directory::reply(&self.context),
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
                     PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),
+                    OutdatedValues::KIND => replicated_set::handle(&OutdatedValues(&self.context), update),
                     usage::KIND => usage::reply(&self.context, update),
                     machines::KIND => machines::reply(&self.context),
                     reporting::KIND => reporting::reply(&self.context, update),

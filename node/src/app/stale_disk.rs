@@ -12,18 +12,20 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{Member, MemberState, NodeId, RequestError};
-use tokio::time::sleep;
+use mesh::{Member, MemberState, NodeId, View};
+use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
+    links::outdated_values::OutdatedValues,
     runtime::{
         clock,
         time::{IDLE_TICK, next_tick},
     },
     state::{
-        NodeState,
+        NodeState, anti_entropy,
         health::Condition,
         peer_call::json,
+        replicated_set::ReplicatedSet as _,
         view::running_peers,
         withheld::{self, Knowledge},
     },
@@ -43,7 +45,7 @@ const MERGE_WAIT: Duration = Duration::from_secs(5);
 type Informed = HashMap<(NodeId, u64), Knowledge>;
 
 /// Before the instance serves, queries its peers and decides whether to hide its old events from clients, because they
-/// may have been erased while it was down.
+/// may have been erased while it was down. Also fetches the list of outdated retained events.
 pub(super) async fn check(node: &NodeState) {
     if !node.settings().config.has_application() || !node.settings().config.has_history() {
         return;
@@ -53,9 +55,12 @@ pub(super) async fn check(node: &NodeState) {
     while !exchange(node, &mut informed).await && has_doubt() && clock::now() < deadline {
         sleep(LINK_POLL).await;
     }
+    if OutdatedValues(node).is_enabled() {
+        anti_entropy::sync_with_all(node, &OutdatedValues(node)).await;
+    }
     dismiss_if_expired(node);
     node.withheld.lift();
-    record(node);
+    save_running(node).await;
     if let Some(why) = node.withheld.describe() {
         tracing::warn!("{why}");
     }
@@ -68,7 +73,9 @@ pub(super) async fn watch(node: &NodeState) {
     if !node.settings().config.has_application() {
         return pending().await;
     }
-    let (mut informed, mut doubted_at) = (Informed::new(), clock::now());
+    let mut informed = Informed::new();
+    let mut cutoff = node.withheld.knowledge().doubts_before_ms();
+    let mut cutoff_since = clock::now();
     while node.mesh.is_some() || node.withheld.before_ms() > 0 {
         tokio::select! {
             () = next_tick(IDLE_TICK), if node.withheld.is_needed() => {}
@@ -77,32 +84,46 @@ pub(super) async fn watch(node: &NodeState) {
         // Do not save the list of running peers during a drain, because a node that has left sees none. The shutdown
         // code saves the final list.
         if !node.health.is(Condition::Draining) {
-            record(node);
+            save_running(node).await;
         }
         exchange(node, &mut informed).await;
         dismiss_if_expired(node);
-        if node.withheld.knowledge().doubts_before_ms().is_some() {
-            doubted_at = clock::now();
-        } else if clock::now() >= doubted_at + MERGE_WAIT && node.withheld.lift() {
+        let current = node.withheld.knowledge().doubts_before_ms();
+        if std::mem::replace(&mut cutoff, current) != current {
+            cutoff_since = clock::now();
+        } else if clock::now() >= cutoff_since + MERGE_WAIT && node.withheld.lift() {
             tracing::info!("the old events are shown again");
         }
     }
-    record(node);
+    save_running(node).await;
     pending::<()>().await;
 }
 
-/// Saves the list of peers that may keep running, and so may erase history, after this process has ended. This blocks
-/// on the disk if the list has changed.
-pub(super) fn record(node: &NodeState) {
-    let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return node.withheld.save(BTreeSet::new()) };
-    let mut running: BTreeSet<u16> = running_peers(&view, node.node).map(|member| member.node.0).collect();
-    let is_silent = |member: &&Member| member.state == MemberState::Down && !member.left;
-    let silent = Vec::from_iter(view.outside.iter().filter(is_silent).map(|member| member.node.0));
-    // If most nodes are unreachable, this node is probably the one that is cut off, so count them as running.
-    if silent.len() > running.len() + 1 {
-        running.extend(silent);
+/// Saves the list of running peers, on another thread, because a stalled disk must not block the probes.
+async fn save_running(node: &NodeState) {
+    node.withheld.note_peers(node.mesh.as_ref().map_or_default(|mesh| running(&mesh.view(), node.node, |_| true)));
+    if node.withheld.is_unsaved() {
+        let withheld = node.withheld.clone();
+        _ = spawn_blocking(move || withheld.save()).await;
     }
-    node.withheld.save(running);
+}
+
+/// At the end of a drain, saves the list of peers that may erase history after this process has ended. A draining peer
+/// is not among them, because it refuses erasures unless another node serves. This blocks on the disk.
+pub(super) fn record(node: &NodeState) {
+    let is_serving = |member: &&Member| member.state != MemberState::Draining;
+    node.withheld.note_drained(node.mesh.as_ref().map_or_default(|mesh| running(&mesh.view(), node.node, is_serving)));
+    node.withheld.save();
+}
+
+/// The running peers that `selects` accepts, and the unreachable ones if those may be running.
+fn running(view: &View, me: NodeId, selects: fn(&&Member) -> bool) -> BTreeSet<u16> {
+    let is_silent = |member: &&Member| member.state == MemberState::Down && !member.left;
+    let silent = view.outside.iter().filter(is_silent);
+    // If most nodes are unreachable, this node is probably the one that is cut off, so count them as running.
+    let is_cut_off = silent.clone().count() > running_peers(view, me).count() + 1;
+    let peers = running_peers(view, me).filter(selects).chain(silent.filter(|_| is_cut_off));
+    peers.map(|member| member.node.0).collect()
 }
 
 /// Exchanges reports about history erasures that a node may have missed while it was down, with each running peer that
@@ -116,14 +137,10 @@ async fn exchange(node: &NodeState, informed: &mut Informed) -> bool {
     let due = Vec::from_iter(peers.iter().filter(|peer| !informed.contains_key(peer)));
     let replies = join_all(due.iter().map(|(peer, _)| call.query(*peer))).await;
     for (peer, reply) in due.into_iter().zip(replies) {
-        match reply {
-            Ok(knowledge) => node.withheld.merge(knowledge),
-            // A node of release 0.7.0 refuses this request. Such a node serves old events even if it has missed their
-            // erasure, so stop hiding them here too.
-            Err(RequestError::Refused) => node.withheld.dismiss_doubt(),
-            Err(_) => continue,
+        if let Ok(knowledge) = reply {
+            node.withheld.merge(knowledge);
+            informed.insert(*peer, own.clone());
         }
-        informed.insert(*peer, own.clone());
     }
     informed.len() == peers.len()
 }

@@ -6,7 +6,13 @@ use std::sync::Arc;
 
 use crate::{
     links::{
-        absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, removals, retaining,
+        absence,
+        emitters::hub,
+        machines,
+        outdated_values::{self, OutdatedValues},
+        pauses,
+        presence_use::PresenceUse,
+        reach, readiness, removals, retaining,
         vetting::Vetting,
     },
     shard::{
@@ -20,6 +26,7 @@ use crate::{
 pub(super) fn load(context: &Context) {
     anti_entropy::load(context, &Vetting(context));
     anti_entropy::load(context, &PresenceUse(context));
+    anti_entropy::load(context, &OutdatedValues(context));
 }
 
 /// Runs the tasks. Never returns.
@@ -30,6 +37,7 @@ pub(super) async fn run(context: &Arc<Context>) {
         absence::watch(context),
         removals::watch(context),
         retaining::watch(context),
+        outdated_values::watch(context),
         pauses::watch(context),
         hub::run(context),
         audit::run(context),

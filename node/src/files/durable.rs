@@ -16,6 +16,22 @@ pub(crate) fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(file)
 }
 
+/// Like [`replace`], but on a full disk it overwrites the file in place, which needs no free space on most file systems.
+/// `json` is then followed by spaces up to the file's length.
+pub(crate) fn replace_or_overwrite(file: &Path, json: &[u8]) -> io::Result<()> {
+    replace(file, json).or_else(|error| overwrite(file, json).map_err(|_| error))
+}
+
+/// Overwrites an existing file with `json`, and with spaces up to its length. It is not atomic.
+pub(crate) fn overwrite(file: &Path, json: &[u8]) -> io::Result<()> {
+    let mut out = File::options().write(true).open(file)?;
+    let length = usize::try_from(out.metadata()?.len()).map_err(io::Error::other)?;
+    let mut content = json.to_vec();
+    content.resize(length.max(json.len()), b' ');
+    out.write_all(&content)?;
+    out.sync_data()
+}
+
 /// Syncs the directory that holds `file`. A file system that cannot sync directories is no error.
 pub(crate) fn sync_parent(file: &Path) -> io::Result<()> {
     let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));

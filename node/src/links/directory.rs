@@ -25,7 +25,7 @@ use crate::{
         application::{lingering::LingeringReport, sharing::SharingReport},
         view::running_peers,
     },
-    worker::link::Link,
+    worker::{link::Link, retained::Bases},
 };
 
 /// The kind of the mesh request.
@@ -106,6 +106,9 @@ pub(crate) struct NodeWorkers {
     /// before that time are not sent. The time is 2^64 - 1 unless every node retains the name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) retain: BTreeMap<String, u64>,
+    /// What each time in `retain` is based on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retain_bases: Bases,
     /// Why the node's last automatic rebalance gave up moving clients. Absent once the cluster's members have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unbalanced: Option<String>,
@@ -194,6 +197,7 @@ impl WorkerReport {
 /// This node's entry. `reachable` replaces the IP address of a wildcard listener.
 pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
     let settings = node.settings();
+    let (retain, retain_bases) = node.workers.retained_names().advertised();
     let entry = NodeWorkers {
         node: settings.config.cluster.node.clone(),
         ordinal: node.node.0,
@@ -209,7 +213,8 @@ pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         application: node.application.sharing().report(clock::now()),
         replay: settings.config.replay.events.clone(),
         unbalanced: node.health.unbalanced(),
-        retain: node.workers.retained_names().advertised(&settings.config.replay),
+        retain,
+        retain_bases,
     };
     with_address(entry, reachable)
 }
@@ -310,11 +315,9 @@ impl KnownPeers {
         let entries = request(node, peers.into_iter()).await;
         known().extend(entries);
         node.workers.replay_names().note_peers(&node.settings().config.replay, &known().values().map(|it| &it.replay));
-        node.workers.retained_names().note_peers(
-            &node.settings().config.replay,
-            &known().values().map(|it| &it.retain),
-            clock::wall_ms(),
-        );
+        node.workers
+            .retained_names()
+            .note_peers(&known().values().map(|it| (&it.retain, &it.retain_bases)), clock::wall_ms());
         known().values().map(|entry| Address::of(entry, port)).collect()
     }
 }

@@ -21,7 +21,7 @@ use crate::{
         value_log,
     },
     runtime::{clock, pressure::Level},
-    state::anti_entropy,
+    state::{anti_entropy, health::Condition},
 };
 
 /// How long an edit waits for a failover, a sort or other edits of its message.
@@ -70,6 +70,7 @@ impl<'a> StoredHistory<'a> {
 
     /// Deletes a room's retained events (`replay.retain`) that have these event names.
     pub(crate) async fn delete_values(self, room: &RoomKey, names: &[String]) -> Result<(), Refused> {
+        self.check_erasable()?;
         for log in names.iter().map(|name| value_log::of(room, name)) {
             self.send(log.slot(), StoredRequest::Delete(log)).await?;
         }
@@ -80,6 +81,7 @@ impl<'a> StoredHistory<'a> {
     /// message. Removing it again succeeds, so that a caller can repeat a request that timed out.
     pub(crate) async fn edit(self, room: &RoomKey, at: (&str, u64), content: Option<Bytes>) -> Result<bool, Refused> {
         self.0.names.room(room.room()).map_err(Refused::bad_request)?;
+        self.check_erasable()?;
         let deadline = clock::now() + EDIT_TIMEOUT;
         loop {
             match self.try_edit(room, at, content.clone()).await {
@@ -87,6 +89,19 @@ impl<'a> StoredHistory<'a> {
                 result => return result,
             }
         }
+    }
+
+    /// Fails while all instances of a cluster are stopping. One that has already stopped would miss the erasure, and
+    /// would show the events after its restart (`state::withheld`).
+    fn check_erasable(self) -> Result<(), Refused> {
+        let Some(mesh) = self.0.mesh.as_ref().filter(|_| self.0.health.is(Condition::Draining)) else { return Ok(()) };
+        if self.0.withheld.had_peers() && mesh.view().members.iter().all(|member| member.node == self.0.node) {
+            return Err(Refused::new(
+                Code::Draining,
+                "all instances are shutting down; repeat this after their restart",
+            ));
+        }
+        Ok(())
     }
 
     async fn try_edit(

@@ -56,6 +56,14 @@ pub(crate) async fn run_anti_entropy<T: ReplicatedSet>(context: &NodeState, set:
     }
 }
 
+/// Runs anti-entropy for the lifetime of the node, for a set that persists itself.
+pub(crate) async fn replicate<T: ReplicatedSet>(context: &NodeState, set: &T) {
+    for round in 1..=usize::MAX {
+        next_tick(SYNC_INTERVAL).await;
+        sync_with_peer(context, set, round).await;
+    }
+}
+
 /// Merges the entries of every peer that replies.
 pub(crate) async fn sync_with_all<T: ReplicatedSet>(context: &NodeState, set: &T) {
     let peers = context.mesh.as_ref().map_or(0, |mesh| others(&mesh.view(), context.node).count());

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - All state is atomic, so reading it never blocks.
-//! - An unwritable store fails readiness with a reason. Readiness returns when the store recovers.
+//! - The probes report an unwritable store. It fails them only on a node without an application, whose publishes need it.
 //! - A stuck slot fails readiness until it is served again.
 //! - Liveness depends only on the node's own threads, because a restart fixes nothing else.
 //! - A thread that ends unexpectedly fails liveness and readiness until the node is restarted.
@@ -35,6 +35,14 @@ pub(crate) enum Condition {
     Lingering,
 }
 
+/// Why the store rejects writes.
+#[derive(Debug)]
+pub(crate) struct StoreTrouble {
+    pub(crate) why: String,
+    /// Whether the node delivers events without its store, and so stays ready.
+    pub(crate) is_served: bool,
+}
+
 /// What is wrong with the application of `starling start`.
 #[derive(Debug)]
 pub(crate) struct ApplicationTrouble {
@@ -46,8 +54,8 @@ pub(crate) struct ApplicationTrouble {
 /// The health of this node, shared by all threads.
 #[derive(Debug)]
 pub(crate) struct Health {
-    /// Why the store rejects writes. `None` if it accepts them.
-    store_error: ArcSwapOption<String>,
+    /// `None` if the store accepts writes.
+    store: ArcSwapOption<StoreTrouble>,
     /// Why the Redis bridge is disconnected. `None` if it is connected or not configured.
     bridge_error: ArcSwapOption<String>,
     /// What the node last waited for before it could join a cluster.
@@ -106,7 +114,10 @@ impl Health {
     /// one at `now`.
     pub(crate) fn new(threads: &[String], now: Instant) -> Health {
         Health {
-            store_error: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
+            store: ArcSwapOption::from_pointee(StoreTrouble {
+                why: "the store is not open yet".to_owned(),
+                is_served: false,
+            }),
             bridge_error: ArcSwapOption::empty(),
             waiting: ArcSwapOption::empty(),
             missing_workers: ArcSwapOption::empty(),
@@ -150,8 +161,8 @@ impl Health {
     }
 
     /// Records why the store rejects writes, or `None` if it is open and writable.
-    pub(crate) fn set_store(&self, trouble: Option<&str>) {
-        self.store_error.store(trouble.map(|why| Arc::new(why.to_owned())));
+    pub(crate) fn set_store(&self, trouble: Option<StoreTrouble>) {
+        self.store.store(trouble.map(Arc::new));
     }
 
     /// Records why the Redis bridge is disconnected, or `None` if it is connected or not configured.
@@ -248,20 +259,19 @@ impl Health {
     /// The startup probe: passes if the store is open and clients can connect, or if the node had to wait for peers,
     /// which a restart would not hasten.
     pub(crate) fn started(&self) -> Report {
-        report([self.store_open(), check("listening", self.is(Condition::Listening) || self.waiting.load().is_some())])
+        self.with_store([check("listening", self.is(Condition::Listening) || self.waiting.load().is_some())])
     }
 
     /// The readiness probe: passes if this node should receive new clients.
     pub(crate) fn ready(&self) -> Report {
         let checks = [
-            self.store_open(),
             check("listening", self.is(Condition::Listening)),
             Check { why: self.waiting(), ..check("joined", self.is(Condition::Joined)) },
             check("not_draining", !self.is(Condition::Draining)),
         ];
         let lingering = self.is(Condition::Lingering).then(|| check("not_lingering", false));
         let mut report =
-            report(checks.into_iter().chain(lingering).chain(self.ended_thread()).chain(self.stuck_slots()));
+            self.with_store(checks.into_iter().chain(lingering).chain(self.ended_thread()).chain(self.stuck_slots()));
         if let Some(why) = self.missing_workers() {
             report.ok = false;
             report.checks.push(Check { why: Some(why), ..check("workers", false) });
@@ -288,9 +298,14 @@ impl Health {
         (count > 0).then(|| Check { why: Some(why()), ..check("slots", false) })
     }
 
-    fn store_open(&self) -> Check {
-        let why = self.store_error.load().as_ref().map(|why| why.to_string());
-        Check { why: why.clone(), ..check("store_open", why.is_none()) }
+    /// A report of the check `store_open`, followed by `checks`.
+    fn with_store(&self, checks: impl IntoIterator<Item = Check>) -> Report {
+        let trouble = self.store.load_full();
+        let mut report = report(checks);
+        report.ok &= trouble.as_ref().is_none_or(|trouble| trouble.is_served);
+        let why = trouble.as_ref().map(|trouble| trouble.why.clone());
+        report.checks.insert(0, Check { why, ..check("store_open", trouble.is_none()) });
+        report
     }
 
     fn millis(&self, now: Instant) -> u64 {

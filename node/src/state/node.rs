@@ -22,7 +22,7 @@ use super::{
     admission::{AdmissionError, NewSession, Permits},
     application::Application,
     departures::Departures,
-    health::Health,
+    health::{Health, StoreTrouble},
     heartbeats::Heartbeats,
     http_connections::Reach,
     move_policy::MovePolicy,
@@ -132,7 +132,10 @@ impl NodeState {
         }
         match self.store.status() {
             Status::Ok => self.health.set_store(None),
-            Status::Degraded(why) => self.health.set_store(Some(&why)),
+            Status::Degraded(why) => {
+                let is_served = self.settings().config.has_application();
+                self.health.set_store(Some(StoreTrouble { why: why.to_string(), is_served }));
+            }
         }
     }
 

@@ -18,9 +18,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 pub(crate) use self::knowledge::Knowledge;
-use super::{peer_call::json, replicated_set};
+use self::knowledge::Peers;
+use super::peer_call::json;
 use crate::{
     config::{NodeConfig, StoreKind},
+    files::durable,
     logging::log_limit::warn_limited,
 };
 
@@ -32,19 +34,19 @@ const FILE: &str = "peers.json";
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     knowledge: Knowledge,
-    /// The ordinals of the peers that were running when this was saved, and so may accept erasures after this process
-    /// ends.
-    running: BTreeSet<u16>,
+    #[serde(flatten)]
+    peers: Peers,
 }
 
 /// Node-wide state for hiding old stored events that other nodes may have erased while this node was down.
 #[derive(Debug)]
 pub(crate) struct Withheld {
     knowledge: Mutex<Knowledge>,
-    /// Events stored before this time are hidden from clients. It stays set until [`Withheld::lift`], even if no
-    /// erasure is suspected any more.
+    /// Events stored before this time are hidden from clients. Only [`Withheld::lift`] lowers it, even if fewer
+    /// events are suspect meanwhile.
     before_ms: AtomicU64,
     file: Option<PathBuf>,
+    peers: Mutex<Peers>,
     saved: Mutex<Option<Record>>,
     request: Notify,
 }
@@ -56,15 +58,20 @@ impl Withheld {
         let has_disk = config.has_application() && config.store.kind == StoreKind::Sled;
         let file = has_disk.then(|| config.store.dir.join(FILE)).filter(|file| config.has_mesh() || file.exists());
         let saved = file.as_ref().and_then(|file| serde_json::from_slice(&fs::read(file).ok()?).ok());
-        let resume = |Record { knowledge, running }| {
-            Knowledge::after_restart(knowledge, config.cluster.ordinal, &running, now_ms)
-        };
+        let resume = |Record { knowledge, peers }| knowledge.after_restart(config.cluster.ordinal, &peers, now_ms);
         let mut knowledge = saved.map_or(Knowledge::new(now_ms), resume);
         if !config.has_history() && config.earlier_ttl().is_zero() {
             knowledge.dismiss_doubt();
         }
         let before_ms = knowledge.doubts_before_ms().unwrap_or(0).into();
-        Withheld { knowledge: knowledge.into(), before_ms, file, saved: Mutex::default(), request: Notify::new() }
+        Withheld {
+            knowledge: knowledge.into(),
+            before_ms,
+            file,
+            peers: Mutex::default(),
+            saved: Mutex::default(),
+            request: Notify::new(),
+        }
     }
 
     /// The time before which stored events are hidden from clients, in Unix milliseconds; 0 if none are.
@@ -86,7 +93,7 @@ impl Withheld {
         let mut knowledge = self.knowledge.lock();
         knowledge.merge(peer);
         if let Some(before_ms) = knowledge.doubts_before_ms() {
-            self.before_ms.store(before_ms, Relaxed);
+            self.before_ms.fetch_max(before_ms, Relaxed);
         }
     }
 
@@ -108,11 +115,12 @@ impl Withheld {
         self.knowledge.lock().dismiss_doubt();
     }
 
-    /// Makes the hidden events readable again, unless an erasure may still have been missed. Returns whether that
-    /// revealed any.
+    /// Makes those hidden events readable again whose erasure cannot have been missed. Returns whether that revealed
+    /// any.
     pub(crate) fn lift(&self) -> bool {
         let knowledge = self.knowledge.lock();
-        knowledge.doubts_before_ms().is_none() && self.before_ms.swap(0, Relaxed) > 0
+        let before_ms = knowledge.doubts_before_ms().unwrap_or(0);
+        self.before_ms.swap(before_ms, Relaxed) > before_ms
     }
 
     /// Explains to an operator why old events are hidden from clients. `None` if none are.
@@ -127,12 +135,39 @@ impl Withheld {
         ))
     }
 
-    /// Saves, for the next start, what this node knows about missed erasures and which peers are `running`. Does
-    /// nothing if neither has changed. This blocks.
-    pub(crate) fn save(&self, running: BTreeSet<u16>) {
-        let (record, mut saved) = (Record { knowledge: self.knowledge(), running }, self.saved.lock());
+    /// Records the peers that run, while this node is not draining.
+    pub(crate) fn note_peers(&self, running: BTreeSet<u16>) {
+        self.peers.lock().running = running;
+    }
+
+    /// Records the peers that still serve at the end of this node's drain.
+    pub(crate) fn note_drained(&self, serving: BTreeSet<u16>) {
+        let mut peers = self.peers.lock();
+        peers.before_drain = std::mem::replace(&mut peers.running, serving);
+    }
+
+    /// Whether this node has peers, or had some when its drain began.
+    pub(crate) fn had_peers(&self) -> bool {
+        *self.peers.lock() != Peers::default()
+    }
+
+    /// Whether [`Withheld::save`] has anything to write.
+    pub(crate) fn is_unsaved(&self) -> bool {
+        self.file.is_some() && self.saved.lock().as_ref() != Some(&self.record())
+    }
+
+    fn record(&self) -> Record {
+        let knowledge = self.knowledge();
+        Record { knowledge, peers: self.peers.lock().clone() }
+    }
+
+    /// Saves, for the next start, what this node knows about missed erasures and about its peers. Does nothing if
+    /// neither has changed. This blocks.
+    pub(crate) fn save(&self) {
+        let mut saved = self.saved.lock();
+        let record = self.record();
         let Some(file) = self.file.as_ref().filter(|_| saved.as_ref() != Some(&record)) else { return };
-        match replicated_set::write(&record, file) {
+        match durable::replace_or_overwrite(file, &json(&record)) {
             Ok(()) => *saved = Some(record),
             Err(error) => {
                 warn_limited!(%error, "cannot write {FILE}; a restart may show events that others have erased");

@@ -5,29 +5,44 @@
 //! stale. Each name therefore has a cutoff time, its *floor*: the time since which all nodes have retained it. A node
 //! learns the floors from its peers, and saves them in a file if its store is on disk.
 //!
-//! Invariant: a value stored before its name's cutoff time is never sent to a client.
+//! Invariants:
+//! - A value stored before its name's cutoff time is never sent to a client.
+//! - A node that joins ends no value that the running nodes have stored since they started.
+
+pub(crate) mod outdated;
 
 use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
+    time::UNIX_EPOCH,
 };
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
+use self::outdated::Outdated;
 use crate::{config::Replay, files::durable, formats::head::Head};
 
 const FILE: &str = "retained.json";
 /// The cutoff time for an event name that some node does not retain. No stored event of such a name is sent.
 const INACTIVE: u64 = u64::MAX;
-/// The minimum interval between two invalidations of all retained events of one name. An invalidation happens when an
-/// outdated event could not be deleted. Deletions are retried for longer than this interval, so that event is older
-/// than any invalidation within the interval, and is already invalid.
-const RAISE_MS: u64 = 10_000;
 
 /// The cutoff time (*floor*) of each retained event name, in Unix milliseconds. Events stored before it are not sent.
 pub(crate) type Floors = BTreeMap<String, u64>;
+/// The [`Basis`] of each cutoff time.
+pub(crate) type Bases = BTreeMap<String, Basis>;
+
+/// What a node's cutoff time for one event name is based on. The times are in Unix milliseconds.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Basis {
+    /// Since when this node, or the nodes from which it has the cutoff time, have been running without a pause.
+    since_ms: u64,
+    /// A time at which the name was not retained, and which the cutoff time therefore covers.
+    interrupted_ms: u64,
+}
 
 /// Node-wide state for `replay.retain`: which event names all nodes retain, and from when their stored events are
 /// valid.
@@ -36,8 +51,11 @@ pub(crate) struct RetainedNames {
     /// For each event name, the time before which its stored events are invalid. The map includes names that only a
     /// peer or an earlier run has retained, because their events may still be stored.
     floors: ArcSwap<Floors>,
+    /// Changes together with `floors`, under this lock.
+    bases: Mutex<Bases>,
     /// The file in which `floors` is saved, if the store is on disk. The lock also serializes changes to `floors`.
     file: Mutex<Option<PathBuf>>,
+    outdated: Outdated,
 }
 
 impl RetainedNames {
@@ -48,55 +66,62 @@ impl RetainedNames {
         *file = dir.map(|dir| dir.join(FILE));
         let saved = file.as_ref().and_then(|file| serde_json::from_slice::<Floors>(&fs::read(file).ok()?).ok());
         let saved = saved.unwrap_or_default();
-        for name in config.retain.iter().filter(|name| saved.get(*name) == Some(&INACTIVE)) {
-            tracing::warn!("the earlier values of {name:?} are dropped, because this store may have missed newer ones");
-        }
         let mut floors: Floors = saved.keys().map(|name| (name.clone(), INACTIVE)).collect();
-        floors.extend(config.retain.iter().map(|name| (name.clone(), activated(saved.get(name).copied(), now_ms))));
-        self.replace(floors, file.as_deref());
+        let mut bases = Bases::new();
+        for name in &config.retain {
+            let floor = activated(saved.get(name).copied(), now_ms);
+            let mut interrupted_ms = floor;
+            if saved.get(name) == Some(&INACTIVE) {
+                tracing::warn!(
+                    "the earlier values of {name:?} are dropped, because this store may have missed newer ones; \
+                     running instances keep theirs"
+                );
+                interrupted_ms = file.as_deref().and_then(modified_ms).unwrap_or(0).min(floor);
+            }
+            floors.insert(name.clone(), floor);
+            bases.insert(name.clone(), Basis { since_ms: now_ms, interrupted_ms });
+        }
+        self.replace(floors, bases, file.as_deref());
     }
 
     /// Updates the cutoff times, before which stored events are invalid, from each peer's
     /// [`RetainedNames::advertised`]. If any peer does not retain an event name, no stored event of that name is valid.
-    pub(crate) fn note_peers<'a>(
-        &self,
-        config: &Replay,
-        peers: &(impl Iterator<Item = &'a Floors> + Clone),
-        now_ms: u64,
-    ) {
+    pub(crate) fn note_peers<'a>(&self, peers: &(impl Iterator<Item = (&'a Floors, &'a Bases)> + Clone), now_ms: u64) {
         let file = self.file.lock();
         let mut floors = Floors::clone(&self.floors.load());
-        for name in peers.clone().flat_map(Floors::keys) {
+        let mut bases = self.bases.lock().clone();
+        for name in peers.clone().flat_map(|(floors, _)| floors.keys()) {
             floors.entry(name.clone()).or_insert(INACTIVE);
         }
-        for name in &config.retain {
-            let (own, others) = (floors.get(name).copied(), peers.clone().map(|peer| peer.get(name).copied()));
-            let floor = others.collect::<Option<Vec<u64>>>().map_or(INACTIVE, |others| {
-                others.into_iter().filter(|floor| *floor != INACTIVE).fold(activated(own, now_ms), u64::max)
-            });
-            if floor == INACTIVE && own != Some(INACTIVE) {
-                tracing::warn!("{name:?} has no values until all instances have it in --retain");
-            }
+        for (name, basis) in &mut bases {
+            let own = floors.get(name).copied().unwrap_or(INACTIVE);
+            let others = peers.clone().map(|(floors, bases)| Some((*floors.get(name)?, bases.get(name).copied())));
+            let Some(mut all) = others.collect::<Option<Vec<_>>>() else {
+                if floors.insert(name.clone(), INACTIVE) != Some(INACTIVE) {
+                    tracing::warn!("{name:?} has no values until all instances have it in --retain");
+                }
+                continue;
+            };
+            all.retain(|(floor, _)| *floor != INACTIVE);
+            let since_ms =
+                all.iter().filter_map(|(_, basis)| Some(basis.as_ref()?.since_ms)).fold(basis.since_ms, u64::min);
+            all.push(if own == INACTIVE { (now_ms, None) } else { (own, Some(*basis)) });
+            let floor = all.into_iter().map(|(floor, basis)| needed(floor, basis, since_ms)).fold(0, u64::max);
+            *basis = Basis { since_ms, interrupted_ms: if floor == own { basis.interrupted_ms } else { floor } };
             floors.insert(name.clone(), floor);
         }
-        self.replace(floors, file.as_deref());
+        self.replace(floors, bases, file.as_deref());
     }
 
-    /// Invalidates the stored events of `name` in all rooms by raising its cutoff time to now. It is called when an
-    /// outdated retained event could not be deleted.
-    pub(crate) fn end_values(&self, name: &str, now_ms: u64) {
-        let file = self.file.lock();
-        if self.floor(name).is_some_and(|floor| floor + RAISE_MS <= now_ms) {
-            tracing::warn!("the earlier values of {name:?} are dropped, because a newer event could not be stored");
-            let mut floors = Floors::clone(&self.floors.load());
-            floors.insert(name.to_owned(), now_ms);
-            self.replace(floors, file.as_deref());
-        }
+    /// The cutoff time of each event name in this node's `replay.retain` and its basis, to send to its peers.
+    pub(crate) fn advertised(&self) -> (Floors, Bases) {
+        let bases = self.bases.lock();
+        (bases.keys().map(|name| (name.clone(), self.floor(name).unwrap_or(INACTIVE))).collect(), bases.clone())
     }
 
-    /// The cutoff time of each event name in this node's `replay.retain`, to send to its peers.
-    pub(crate) fn advertised(&self, config: &Replay) -> Floors {
-        config.retain.iter().map(|name| (name.clone(), self.floor(name).unwrap_or(INACTIVE))).collect()
+    /// The rooms whose stored event is invalid, although its name's cutoff time allows it.
+    pub(crate) fn outdated(&self) -> &Outdated {
+        &self.outdated
     }
 
     /// The time from which stored events of `name` are valid, in Unix milliseconds. `None` unless every node retains
@@ -110,14 +135,30 @@ impl RetainedNames {
         self.floors.load().keys().cloned().collect()
     }
 
-    fn replace(&self, floors: Floors, file: Option<&Path>) {
-        if floors != **self.floors.load() {
-            if let Some(Err(error)) = file.map(|file| save(file, &floors)) {
-                tracing::warn!(%error, "cannot write {FILE}; a restart may send values from a time without --retain");
-            }
-            self.floors.store(floors.into());
+    fn replace(&self, floors: Floors, bases: Bases, file: Option<&Path>) {
+        if floors != **self.floors.load()
+            && let Some(Err(error)) = file.map(|file| save(file, &floors))
+        {
+            tracing::warn!(%error, "cannot write {FILE}; a restart may send values from a time without --retain");
         }
+        let mut current = self.bases.lock();
+        self.floors.store(floors.into());
+        *current = bases;
     }
+}
+
+/// How much of one node's cutoff time `floor` applies to a cluster that has been running since `since_ms`. If the node
+/// has joined later, the cluster's own cutoff time already covers every interruption since then.
+fn needed(floor: u64, basis: Option<Basis>, since_ms: u64) -> u64 {
+    match basis.filter(|basis| since_ms < basis.since_ms) {
+        Some(basis) if since_ms <= basis.interrupted_ms => 0,
+        Some(_) => floor.min(since_ms),
+        None => floor,
+    }
+}
+
+fn modified_ms(file: &Path) -> Option<u64> {
+    fs::metadata(file).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
 }
 
 /// The time from which stored events of a name are valid, given that all nodes now retain the name. It is 0 for a new
@@ -127,10 +168,7 @@ fn activated(before: Option<u64>, now_ms: u64) -> u64 {
 }
 
 fn save(file: &Path, floors: &Floors) -> io::Result<()> {
-    let temporary = file.with_extension("new");
-    fs::write(&temporary, serde_json::to_vec(floors)?)?;
-    fs::File::open(&temporary)?.sync_all()?;
-    fs::rename(temporary, file).and_then(|()| durable::sync_parent(file))
+    durable::replace_or_overwrite(file, &serde_json::to_vec(floors)?)
 }
 
 /// The index in `replay.retain` of the event in these WebSocket frames.
@@ -150,27 +188,40 @@ mod tests {
         Replay { retain: names.iter().map(|name| (*name).to_owned()).collect(), ..Replay::default() }
     }
 
-    #[test]
-    fn events_stored_before_a_peer_stopped_retaining_their_name_are_invalid_even_on_new_nodes() {
-        let ([first, later], config) = (<[RetainedNames; 2]>::default(), config(&["score"]));
-        [&first, &later].into_iter().for_each(|names| names.open(&config, None, 5));
-        first.note_peers(&config, &[later.advertised(&config)].iter(), 6);
-        assert_eq!(first.floor("score"), Some(0));
-        first.note_peers(&config, &[later.advertised(&config), Floors::from([("clock".into(), 0)])].iter(), 7);
-        assert_eq!((first.floor("score"), first.known()), (None, vec!["clock".to_owned(), "score".to_owned()]));
-        first.note_peers(&config, &[later.advertised(&config)].iter(), 8);
-        later.note_peers(&config, &[first.advertised(&config)].iter(), 9);
-        assert_eq!([first.floor("score"), later.floor("score"), first.floor("clock")], [Some(8), Some(8), None]);
+    fn started(name: &str, dir: Option<&Path>, now_ms: u64) -> RetainedNames {
+        let names = RetainedNames::default();
+        names.open(&config(&[name]), dir, now_ms);
+        names
+    }
+
+    fn meet(names: &RetainedNames, peers: &[&RetainedNames], now_ms: u64) -> Option<u64> {
+        let advertised = Vec::from_iter(peers.iter().map(|peer| peer.advertised()));
+        names.note_peers(&advertised.iter().map(|(floors, bases)| (floors, bases)), now_ms);
+        names.floor("score")
     }
 
     #[test]
-    fn a_failed_deletion_invalidates_all_earlier_retained_events_of_that_name() {
-        let names = RetainedNames::default();
-        names.open(&config(&["score"]), None, 1);
-        [50_000, 50_001]
-            .into_iter()
-            .for_each(|now_ms| ["score", "clock"].into_iter().for_each(|name| names.end_values(name, now_ms)));
-        assert_eq!([names.floor("score"), names.floor("clock")], [Some(50_000), None]);
+    fn events_stored_before_a_peer_stopped_retaining_their_name_are_invalid_even_on_new_nodes() {
+        let [first, later] = [5, 6].map(|now_ms| started("score", None, now_ms));
+        assert_eq!(meet(&first, &[&later], 6), Some(0));
+        assert_eq!(meet(&first, &[&later, &started("clock", None, 7)], 7), None);
+        assert_eq!(first.known(), ["clock", "score"]);
+        assert_eq!([meet(&first, &[&later], 8), meet(&later, &[&first], 9)], [Some(8), Some(8)]);
+        assert_eq!(first.floor("clock"), None);
+    }
+
+    #[test]
+    fn a_disk_that_has_run_without_a_name_ends_only_the_values_from_before_the_clusters_start() {
+        let now = crate::runtime::clock::wall_ms();
+        for (cluster_start, expected) in [(now - 60_000, 0), (now + 60_000, now + 60_000)] {
+            let dir = tempfile::tempdir().unwrap();
+            started("score", Some(dir.path()), 1);
+            started("clock", Some(dir.path()), now);
+            let running = started("score", None, cluster_start);
+            let stale = started("score", Some(dir.path()), now + 90_000);
+            assert_eq!([meet(&running, &[&stale], 0), meet(&stale, &[&running], 0)], [Some(expected); 2]);
+            assert_eq!(meet(&running, &[&stale], 0), Some(expected));
+        }
     }
 
     #[test]

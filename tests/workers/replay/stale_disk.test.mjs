@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
-import { Page, range, serviceOf, text } from "./pages.mjs";
+import { Page, range, RETAIN, score, serviceOf, text, valuesOf } from "./pages.mjs";
 
 /** @typedef {import("../../support/service/instance.mjs").Instance} Instance */
 
@@ -65,4 +65,41 @@ test("such an instance hides its old events after another restart, also without 
   assert.match((await alone.command(["bootstrap"])).stdout, /show their old events again/);
   assert.deepEqual(await late(alone), ROOMS.map(() => ["old"]));
   await (await service.restart(alone, { mode: "keep" })).status((status) => !withholds(status));
+});
+
+test("two of three instances that have stopped together keep the history, and the third alone shows nothing that they erased", async (t) => {
+  const service = serviceOf("node", {}, { test: t });
+  const all = await service.addMany(3);
+  await service.healthy();
+  await say(all[0], "old");
+  const stop = async (/** @type {Instance[]} */ instances) => {
+    const codes = await Promise.all(instances.map((instance) => instance.stop()));
+    assert.deepEqual(codes, instances.map(() => 0));
+  };
+  const start = async (/** @type {Instance[]} */ instances) => {
+    await service.list(...instances.map(({ machine }) => machine));
+    return Promise.all(instances.map(({ machine }) => service.start(machine).ready()));
+  };
+  await stop(all);
+
+  const two = await start(all.slice(0, 2));
+  await two[0].status((status) => !withholds(status));
+  assert.deepEqual(await late(two[0]), ROOMS.map(() => ["old"]));
+  assert.equal((await two[0].command(["history", "erase", "--all"])).code, 0);
+  await stop(two);
+
+  const [third] = await start(all.slice(2));
+  assert.deepEqual(await late(third), ROOMS.map(() => []));
+});
+
+test("a disk that has run alone without --retain ends no value of the cluster that it rejoins", async (t) => {
+  const service = serviceOf("node", { flags: RETAIN }, { test: t });
+  const [staying, leaving] = await service.addMany(2);
+  await service.healthy();
+  await (await Page.open(staying)).do(score("1:0", "final"));
+  const alone = await service.restart(leaving, { mode: "keep", flags: [] });
+  const back = await service.restart(alone, { mode: "mesh", flags: RETAIN });
+  await service.healthy();
+  assert.match(back.program.output, /the earlier values of "score" are dropped/);
+  assert.deepEqual([await valuesOf(staying, "final"), await valuesOf(back, "final")], [["1:0"], ["1:0"]]);
 });

@@ -60,6 +60,7 @@ const RULES: &[Rule] = &[
             "tests/workers/presence/statuses_outages",
             "tests/workers/programs/pasts",
             "tests/workers/replay/cluster",
+            "tests/workers/replay/full_disk",
             "tests/workers/replay/retain_deploys",
             "tests/workers/replay/returns",
             "tests/workers/replay/values_in_faults",

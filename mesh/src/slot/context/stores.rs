@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{NodeId, wire::message::Refusal};
+use crate::{NodeId, slot::api::StoreFaults, wire::message::Refusal};
 
 /// The most backfill requests that one shard has in flight while the store's write queue is short.
 const REQUESTS_MAX: usize = 8;
@@ -119,6 +119,15 @@ impl Stores {
     /// Whether the store of this node or of a peer has failed.
     pub(crate) fn any_has_failed(&self) -> bool {
         self.has_failed() || self.peers.values().any(|ticks| *ticks > 0)
+    }
+
+    pub(crate) fn faults(&self) -> StoreFaults {
+        let failed_peers = self.peers.values().filter(|ticks| **ticks > 0).count();
+        match self.admission == Err(Refusal::StorageFull) {
+            true if failed_peers == self.peers.len() => StoreFaults::All,
+            false if failed_peers == 0 => StoreFaults::None,
+            true | false => StoreFaults::Some,
+        }
     }
 
     pub(crate) fn peer_has_failed(&self, node: NodeId) -> bool {

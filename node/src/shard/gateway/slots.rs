@@ -14,7 +14,7 @@ use bytestring::ByteString;
 use mesh::{
     LANES, NodeId, Responder, View,
     room::RoomKey,
-    slot::{Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
+    slot::{Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, StoreFaults, Want},
     wire::request::TermReport,
 };
 use persistence::Query;
@@ -256,6 +256,10 @@ impl SlotDriver {
     /// Called before every input, because all shards fill that queue.
     pub(super) fn check_store(&mut self, received: usize) {
         self.store.report_state(&mut self.slots, received);
+    }
+
+    pub(super) fn store_faults(&self) -> StoreFaults {
+        self.slots.store_faults()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Answer, Publish, Want},
+    slot::{Answer, Publish, StoreFaults, Want},
     wire::message::Refusal,
 };
 use protocol::{
@@ -62,6 +62,10 @@ impl Host for Gateway {
     fn parts(&mut self) -> Parts<'_> {
         let Gateway { env, clients, rooms, tally, workers, online, .. } = self;
         Parts { fanout: Fanout { env, clients, rooms, tally }, workers, online }
+    }
+
+    fn store_faults(&self) -> StoreFaults {
+        self.slots.store_faults()
     }
 
     fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions) {

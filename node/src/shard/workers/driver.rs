@@ -249,6 +249,9 @@ impl<'a, G: Host> Driver<'a, G> {
 
     /// Runs the waiting operations that have become ready. Called in every round of a turn.
     pub(crate) fn run_ready(&mut self) {
+        let faults = self.gateway.store_faults();
+        self.gateway.workers_mut().order.sequencer_mut().set_store_faults(faults);
+        self.gateway.workers_mut().waits.set_store_faults(faults);
         while self.gateway.workers().order.needs_review() {
             self.review_order();
         }

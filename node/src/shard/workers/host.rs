@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Publish, Want},
+    slot::{Publish, StoreFaults, Want},
 };
 use protocol::{
     engine::session::CloseReason,
@@ -54,6 +54,7 @@ pub(crate) trait Host {
     fn rooms(&self) -> &Rooms;
     fn workers(&self) -> &Workers;
     fn parts(&mut self) -> Parts<'_>;
+    fn store_faults(&self) -> StoreFaults;
 
     /// Makes a socket a member of a room at once.
     fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions);

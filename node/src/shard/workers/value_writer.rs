@@ -1,7 +1,7 @@
 //! Stores the retained events of `replay.retain`, and deletes a stored one if a newer event could not be stored.
 //!
 //! Invariant: once an event has been delivered, it is either stored or the earlier event of its room and name is
-//! deleted. If both writes fail, the node stops sending all earlier retained events of that name.
+//! deleted. If the store takes neither write, that earlier event is marked as outdated on all nodes.
 
 use std::time::Instant;
 
@@ -15,15 +15,14 @@ use super::{
     host::Host,
     ordering::{
         storage::Request,
-        value_writes::{Attempt, ValueRequest},
+        value_writes::{Attempt, Outcome, ValueRequest},
     },
 };
 use crate::{
     logging::log_limit::warn_limited,
     metrics::DropReason,
-    policy::value_log,
-    runtime::{clock, pressure::Level},
-    worker::values::{self, Stamp, Write, seen::Freshness},
+    runtime::pressure::Level,
+    worker::values::{self, PENDING_BYTES, Stamp, Write, seen::Freshness},
 };
 
 /// Queues a write of a retained event. `request` gets its reply when this write, or a newer one that replaces it, has
@@ -52,7 +51,15 @@ fn send(gateway: &mut impl Host, log: &RoomKey, key: Option<Publish>, now: Insta
 
 /// Handles the reply to a `ValueRequest::Write`.
 pub(crate) fn complete(gateway: &mut impl Host, log: &RoomKey, result: Result<Position, Refusal>, now: Instant) {
-    let Attempt { requests, is_given_up, key } = gateway.workers_mut().value_writes.complete(log, result.is_ok(), now);
+    let outcome = match result {
+        Ok(_) => Outcome::Stored,
+        // The writes that wait for a failed store must not use up the budget, because the links would then wait too.
+        Err(Refusal::StorageFull) => Outcome::StoreFailed {
+            may_wait: gateway.env().context.workers.values().pending_bytes() < PENDING_BYTES / 4,
+        },
+        Err(_) => Outcome::Refused,
+    };
+    let Attempt { requests, outdated_before_us, key } = gateway.workers_mut().value_writes.complete(log, outcome, now);
     match result {
         Ok(position) => requests.into_iter().for_each(|request| request.reply_position(position)),
         Err(why) => {
@@ -60,8 +67,8 @@ pub(crate) fn complete(gateway: &mut impl Host, log: &RoomKey, result: Result<Po
             requests.into_iter().for_each(|request| request.refuse(&why.into()));
         }
     }
-    if let Some((name, _)) = value_log::parse(log.room()).filter(|_| is_given_up) {
-        gateway.env().context.workers.retained_names().end_values(name, clock::wall_ms());
+    if let Some(time_us) = outdated_before_us {
+        gateway.env().context.workers.retained_names().outdated().end(log, time_us);
     }
     send(gateway, log, key, now);
 }

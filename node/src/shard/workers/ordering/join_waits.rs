@@ -13,7 +13,7 @@ pub(crate) mod values;
 
 use std::time::{Duration, Instant};
 
-use mesh::room::RoomKey;
+use mesh::{room::RoomKey, slot::StoreFaults};
 
 use self::{
     budget::Budget,
@@ -69,9 +69,14 @@ pub(crate) struct JoinWaits {
     by_connection: OwnMap<ConnKey, Vec<RoomKey>>,
     budget: Budget,
     values: ValueCounts,
+    store_faults: StoreFaults,
 }
 
 impl JoinWaits {
+    pub(crate) fn set_store_faults(&mut self, faults: StoreFaults) {
+        self.store_faults = faults;
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.rooms.is_empty()
     }

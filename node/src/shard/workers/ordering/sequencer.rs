@@ -10,6 +10,7 @@
 //! - A socket receives each message at most once: from its marker, from the history, or as a [`Release`].
 //! - A socket that joined with history receives every frame that follows that history.
 //! - Where the two orders contradict each other, the worker's order wins.
+//! - A marker waits only briefly while some stores fail, and not at all while all do.
 
 mod joiners;
 #[cfg(test)]
@@ -22,7 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mesh::{room::RoomKey, wire::message::Frame};
+use mesh::{room::RoomKey, slot::StoreFaults, wire::message::Frame};
 
 use self::{joiners::Joiner, unlinked::Unlinked};
 use crate::{
@@ -36,6 +37,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a marker waits if another node has submitted its message. That node retries for five seconds. If a client
 /// here got the message earlier, its reply could be stored before the message itself.
 pub(crate) const REMOTE_TIMEOUT: Duration = Duration::from_millis(5_500);
+/// How long a marker waits while some stores fail. That keeps the order of the rooms whose stores work.
+const TIMEOUT_IN_FAULT: Duration = Duration::from_millis(200);
 /// How much sooner a frame stops waiting for a worker without a link. The markers of other workers that wait behind it
 /// must not time out first, because that would break the room's order.
 const AWAITED_MARGIN: Duration = Duration::from_secs(1);
@@ -73,6 +76,17 @@ struct Publisher {
     unconfirmed: HashMap<RoomKey, Unconfirmed>,
     /// For each room whose frames keep arriving, the earliest deadline of a marker. A burst may take long to commit.
     extended: HashMap<RoomKey, Instant>,
+}
+
+impl Publisher {
+    /// Ends every wait for a frame at `latest` or sooner.
+    fn shorten_waits(&mut self, latest: Instant) {
+        self.extended.clear();
+        let unconfirmed = self.unconfirmed.values_mut().map(|publish| &mut publish.deadline);
+        for deadline in self.open.values_mut().map(|(_, deadline)| deadline).chain(unconfirmed) {
+            *deadline = latest.min(*deadline);
+        }
+    }
 }
 
 /// A publish that may not be committed yet.
@@ -122,10 +136,15 @@ pub(crate) struct Sequencer {
     unlinked: Unlinked,
     rooms: HashMap<RoomKey, RoomQueue>,
     queued_bytes: usize,
+    store_faults: StoreFaults,
 }
 
 /// Links and markers.
 impl Sequencer {
+    pub(crate) fn set_store_faults(&mut self, faults: StoreFaults) {
+        self.store_faults = faults;
+    }
+
     /// Adds a link whose markers start after the number `before`, and after the frames that have passed without them.
     pub(crate) fn link(&mut self, link: LinkId, worker: String, before: u64) {
         let mut before = before.max(self.unlinked.passed(&worker));
@@ -189,7 +208,7 @@ impl Sequencer {
             let (room, deadline) = publisher.open.get(&number)?;
             Some(deadline.max(publisher.extended.get(room).unwrap_or(deadline)))
         });
-        deadline.is_none_or(|deadline| *deadline <= now) || self.is_full()
+        deadline.is_none_or(|deadline| *deadline <= now) || self.is_full() || self.store_faults == StoreFaults::All
     }
 
     /// Records the delivery of a marker. If its frame is the room's oldest, returns that with the members to skip.
@@ -215,7 +234,7 @@ impl Sequencer {
     /// Whether a link's last publish to a room may not be committed yet, so that a read of the history could miss it.
     pub(crate) fn is_unconfirmed(&self, link: LinkId, room: &RoomKey, now: Instant) -> bool {
         let publish = self.publishers.get(&link).and_then(|publisher| publisher.unconfirmed.get(room));
-        publish.is_some_and(|publish| now < publish.deadline)
+        publish.is_some_and(|publish| now < publish.deadline) && self.store_faults != StoreFaults::All
     }
 
     /// Confirms a link's last publish if a room's `newest` frames contain it. If they are as many as were requested
@@ -407,6 +426,9 @@ impl Sequencer {
     /// Drops expired state, and returns the rooms that have queued frames.
     pub(crate) fn sweep(&mut self, now: Instant) -> Vec<RoomKey> {
         for publisher in self.publishers.values_mut() {
+            if self.store_faults != StoreFaults::None {
+                publisher.shorten_waits(now + TIMEOUT_IN_FAULT);
+            }
             publisher.unconfirmed.retain(|_, publish| now < publish.deadline);
             publisher.shown.retain(|(.., newest)| *newest > publisher.last || publisher.open.contains_key(newest));
             publisher.extended.retain(|_, deadline| now < *deadline);

@@ -85,12 +85,23 @@ impl Log {
     }
 }
 
-/// The outcome of one attempt to write a retained event.
+/// The reply to a write of a retained event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Stored,
+    /// The store accepts no writes. The write is repeated only if it `may_wait`.
+    StoreFailed {
+        may_wait: bool,
+    },
+    Refused,
+}
+
+/// What follows from one attempt to write a retained event.
 #[derive(Default)]
 pub(crate) struct Attempt {
     pub(crate) requests: Vec<Request>,
-    /// Set if the writes have failed for so long that the shard gives up. An outdated event then remains stored.
-    pub(crate) is_given_up: bool,
+    /// The write's timestamp, if an older event may remain stored: the store has failed, or the shard gives up.
+    pub(crate) outdated_before_us: Option<u64>,
     /// The message that stores only the failed write's idempotency key, if a newer write has replaced that write.
     pub(crate) key: Option<Publish>,
 }
@@ -114,18 +125,22 @@ impl ValueWrites {
 
     /// Handles the reply to the write in flight to the hidden room `key`, and queues a failed write for a retry.
     /// [`ValueWrites::start`] must follow.
-    pub(crate) fn complete(&mut self, key: &RoomKey, is_stored: bool, now: Instant) -> Attempt {
+    pub(crate) fn complete(&mut self, key: &RoomKey, outcome: Outcome, now: Instant) -> Attempt {
         let Some(log) = self.0.get_mut(key) else { return Attempt::default() };
         let Some((write, requests)) = log.in_flight.take() else { return Attempt::default() };
+        let is_stored = outcome == Outcome::Stored;
         log.next_removal_at = (is_stored && write.is_removal()).then(|| now + REMOVAL_PAUSE);
         log.retry_at = (!is_stored).then(|| now + RETRY);
         log.failing_since = (!is_stored).then(|| log.failing_since.unwrap_or(now));
-        let is_given_up = log.failing_since.is_some_and(|since| since + REMOVAL_TIMEOUT <= now);
+        let is_given_up = outcome == (Outcome::StoreFailed { may_wait: false })
+            || log.failing_since.is_some_and(|since| since + REMOVAL_TIMEOUT <= now);
         if is_given_up {
             log.failing_since = None;
         }
+        let is_outdated = is_given_up || matches!(outcome, Outcome::StoreFailed { .. });
+        let outdated_before_us = is_outdated.then(|| write.time_us());
         let key = if is_stored || is_given_up { None } else { log.offer(write) };
-        Attempt { requests, is_given_up, key }
+        Attempt { requests, outdated_before_us, key }
     }
 
     /// Starts the queued write to the hidden room `key`, and returns the message to publish. Returns `None` if no write
@@ -177,9 +192,9 @@ mod tests {
         let (mut writes, now) = (ValueWrites::default(), clock::now());
         let pushed = [(1, "1"), (2, "2"), (4, "4"), (3, "3")].map(|(time, text)| write(time, None, Some(text)));
         assert_eq!(payloads(pushed.into_iter().filter_map(|write| push(&mut writes, write, now))), ["1"]);
-        writes.complete(&log(), true, now);
+        writes.complete(&log(), Outcome::Stored, now);
         assert_eq!(payloads(writes.start(&log(), now)), ["4"]);
-        writes.complete(&log(), true, now);
+        writes.complete(&log(), Outcome::Stored, now);
         assert!(writes.start(&log(), now).is_none() && writes.is_empty());
     }
 
@@ -187,10 +202,10 @@ mod tests {
     fn repeated_deletions_are_written_once_a_second_and_do_not_delay_a_new_event() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
         assert!(push(&mut writes, write(1, None, None), start).is_some());
-        writes.complete(&log(), true, start);
+        writes.complete(&log(), Outcome::Stored, start);
         assert!((2..100).all(|time| push(&mut writes, write(time, None, None), start).is_none()));
         assert_eq!(payloads(writes.start_due(start + REMOVAL_PAUSE)), [""]);
-        writes.complete(&log(), true, start + REMOVAL_PAUSE);
+        writes.complete(&log(), Outcome::Stored, start + REMOVAL_PAUSE);
         assert_eq!(payloads(push(&mut writes, write(100, None, Some("1")), start + REMOVAL_PAUSE)), ["1"]);
     }
 
@@ -198,11 +213,25 @@ mod tests {
     fn a_failed_write_is_retried_then_becomes_a_deletion_and_is_finally_abandoned() {
         let (mut writes, start) = (ValueWrites::default(), clock::now());
         push(&mut writes, write(1, None, Some("1")), start);
-        assert!(!writes.complete(&log(), false, start).is_given_up && writes.start(&log(), start).is_none());
+        assert!(
+            writes.complete(&log(), Outcome::Refused, start).outdated_before_us.is_none()
+                && writes.start(&log(), start).is_none()
+        );
         assert_eq!(payloads(writes.start_due(start + RETRY)), ["1"]);
-        assert!(!writes.complete(&log(), false, start + RETRY).is_given_up);
+        assert!(writes.complete(&log(), Outcome::Refused, start + RETRY).outdated_before_us.is_none());
         assert_eq!(payloads(writes.start_due(start + VALUE_TIMEOUT)), [""]);
-        assert!(writes.complete(&log(), false, start + REMOVAL_TIMEOUT).is_given_up);
+        assert_eq!(writes.complete(&log(), Outcome::Refused, start + REMOVAL_TIMEOUT).outdated_before_us, Some(1));
         assert!(writes.start(&log(), start + REMOVAL_TIMEOUT).is_none() && writes.is_empty());
+    }
+
+    #[test]
+    fn a_failed_store_outdates_the_stored_event_at_once_and_the_write_is_repeated_only_if_it_may_wait() {
+        for may_wait in [true, false] {
+            let mut writes = ValueWrites::default();
+            let start = clock::now();
+            push(&mut writes, write(7, None, Some("1")), start);
+            assert_eq!(writes.complete(&log(), Outcome::StoreFailed { may_wait }, start).outdated_before_us, Some(7));
+            assert_eq!(writes.start_due(start + RETRY).len(), usize::from(may_wait));
+        }
     }
 }

@@ -124,7 +124,10 @@ fn examine(gateway: &impl Host, read: &ValueRead, frames: &[Arc<Frame>]) -> Read
     let floor = workers.retained_names().floor(&config.retain[read.name]);
     let is_valid = |frame: &&Arc<Frame>| {
         let age = Duration::from_millis(clock::wall_ms().saturating_sub(frame.time_ms));
-        !values::is_removal(frame) && age <= config.ttl && floor.is_some_and(|floor| floor <= frame.time_ms)
+        !values::is_removal(frame)
+            && age <= config.ttl
+            && floor.is_some_and(|floor| floor <= frame.time_ms)
+            && !workers.retained_names().outdated().covers(&read.log, Stamp::of(frame).time_us)
     };
     let now_us = workers.values().now_us();
     let freshness = workers.values().seen().compare(&read.log, frames, now_us);

@@ -13,7 +13,11 @@ use std::{
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
+use mesh::{
+    room::RoomKey,
+    slot::{Position, StoreFaults},
+    wire::message::Frame,
+};
 
 use super::{
     JoinWaits, Room, Wait,
@@ -30,6 +34,8 @@ use crate::{
 /// How long a live event may be withheld from a new member whose handlers have finished, while its replay is still
 /// being read. `replay.hold` applies instead if it is longer.
 const WITHHELD_MAX: Duration = Duration::from_secs(3);
+/// While a store fails, how long a read for a replay may delay a live event.
+const READ_MAX_IN_FAULT: Duration = Duration::from_millis(250);
 /// After a join, a worker's events to the room wait at most this long for the history read that shows whether the new
 /// member has anything to replay.
 const PROBE_MAX: Duration = Duration::from_millis(250);
@@ -139,11 +145,14 @@ impl Wait {
 
     /// Decides whether a pending replay ends now without a history read, because it has timed out or has nothing to
     /// send. Returns its result, or `None` if it keeps waiting. `hold` is the setting `replay.hold`.
-    fn replay_result(&self, hold: Duration, now: Instant) -> Option<ReplayResult> {
+    fn replay_result(&self, hold: Duration, faults: StoreFaults, now: Instant) -> Option<ReplayResult> {
         let replay = self.replay.as_ref()?;
         let most = if self.due.is_some() { hold.max(WITHHELD_MAX) } else { hold };
         let has_waited = replay.withheld.first().is_some_and(|oldest| oldest.since + most <= now);
-        let is_overdue = has_waited || self.began + Replay::WAIT_MAX <= now;
+        let blocks_in_fault = faults != StoreFaults::None
+            && !replay.withheld.is_empty()
+            && self.due.is_some_and(|due| due + READ_MAX_IN_FAULT <= now);
+        let is_overdue = has_waited || blocks_in_fault || self.began + Replay::WAIT_MAX <= now;
         match (replay.has_no_past(), self.is_due(now)) {
             (true, true) => Some(ReplayResult::Sent),
             (false, true) => is_overdue.then_some(ReplayResult::Unavailable),
@@ -358,8 +367,8 @@ impl JoinWaits {
 
     /// The pending replays that have timed out or have nothing to send, each with its result. `hold` is `replay.hold`.
     pub(crate) fn ended_replays(&self, hold: Duration, now: Instant) -> Vec<(RoomKey, ConnKey, ReplayResult)> {
-        let results = self.iter().filter_map(|(room, key, wait)| Some((room, key, wait.replay_result(hold, now)?)));
-        results.map(|(room, key, result)| (room.clone(), key, result)).collect()
+        let result = |wait: &Wait| wait.replay_result(hold, self.store_faults, now);
+        self.iter().filter_map(|(room, key, wait)| result(wait).map(|result| (room.clone(), key, result))).collect()
     }
 
     /// The connections in a room whose handlers have finished and that may have old events to receive, with their
@@ -445,6 +454,12 @@ mod tests {
         assert_eq!([119, 120].map(|ms| waits.ended_replays(hold, at(ms)).len()), [0, 1]);
         waits.note_settled(key, at(110));
         assert_eq!([3_019, 3_020].map(|ms| waits.ended_replays(hold, at(ms)).len()), [0, 1]);
+        waits.set_store_faults(StoreFaults::Some);
+        assert_eq!(
+            [609, 610].map(|ms| waits.ended_replays(hold, at(ms)).len()),
+            [0, 1],
+            "a failing store ends it sooner"
+        );
     }
 
     #[test]

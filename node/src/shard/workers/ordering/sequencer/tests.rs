@@ -157,6 +157,17 @@ fn a_marker_without_a_frame_is_unconfirmed_until_the_history_has_it() {
 }
 
 #[test]
+fn a_marker_waits_briefly_while_some_stores_fail_and_not_at_all_while_all_do() {
+    let (mut sequencer, now) = linked();
+    sequencer.open_marker(A, 1, room("r"), now + REMOTE_TIMEOUT);
+    sequencer.set_store_faults(StoreFaults::Some);
+    sequencer.sweep(now);
+    assert!(!sequencer.is_overdue(A, 1, now) && sequencer.is_overdue(A, 1, now + TIMEOUT_IN_FAULT));
+    sequencer.set_store_faults(StoreFaults::All);
+    assert!(sequencer.is_overdue(A, 1, now));
+}
+
+#[test]
 fn a_marker_does_not_time_out_while_earlier_frames_keep_arriving() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     for number in [1, 2] {
