@@ -69,11 +69,12 @@ use crate::{
     },
     state::{anti_entropy, memory, repair, shutdown::Urgency},
 };
+pub(crate) use saved_journal::has_saved_journal;
 use start::{Node, Services, Serving, Started};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 use supervisor::Supervisor;
-pub(crate) use supervisor::{ApplicationExit, application_directory};
+pub(crate) use supervisor::{ApplicationExit, release_links};
 
 /// How often the admin thread sends a heartbeat and checks the store's status.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -185,7 +186,7 @@ async fn serve_until_shutdown(node: Node, probe: Option<api::PeerProbe>) -> anyh
         () = join::wait(&context, &node.listeners, probe.as_ref()) => {}
         () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
-    if let Err(refusal) = supervisor::check_command(&context) {
+    if let Err(refusal) = supervisor::check_client_port(&context) {
         return stop_waiting(&context, node).await.and(Err(refusal));
     }
     tokio::join!(key::retired::fetch(&context), stale_disk::check(&context));

@@ -39,6 +39,11 @@ enum Saved {
     V1 { run: LastRun, journal: Snapshot },
 }
 
+/// Whether a stopped node has left its journal in this data directory.
+pub(crate) fn has_saved_journal(directory: &Path) -> bool {
+    directory.join(FILE).exists()
+}
+
 /// Writes the journal after the shards have stopped. This blocks.
 pub(super) fn save(context: &Context) {
     let directory = &context.settings().config.store.dir.clone();

@@ -84,12 +84,12 @@ use futures_util::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::storage::check_command;
+pub(super) use self::storage::check_client_port;
 use self::{
     control::Control, environment::Environment, execution::Launcher, lingering::Predecessors,
     listener_transfer::ListenerTransfer, runner::Runner, signals::Signals, stragglers::Stragglers, vitals::Troubles,
 };
-pub(crate) use self::{directory::application_directory, ending::ApplicationExit, signals::pass_on_hangup};
+pub(crate) use self::{directory::release_links, ending::ApplicationExit, signals::pass_on_hangup};
 use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
 
 /// What a supervisor shares with its task.

@@ -62,11 +62,10 @@ pub(crate) struct StorePlace {
     pub(crate) earlier_ttl: Duration,
     /// The application's default store folder, if it has events but this node does not use it.
     pub(crate) unused: Option<PathBuf>,
-    /// The store folders of other commands that were started in the same directory.
+    /// The other store folders of the application's directory.
+    pub(crate) others: Vec<PrivateStore>,
+    /// Those of `others` that may hold earlier events of this service, because they have its port or its `PORT`.
     pub(crate) siblings: Vec<PrivateStore>,
-    /// A folder in `siblings` that has events, if this command stores history and has never served with its own folder.
-    /// The operator has then probably changed the command.
-    pub(crate) left_behind: Option<PrivateStore>,
     /// The store folders that this start has deleted, because their events had expired.
     pub(crate) deleted: Vec<PathBuf>,
 }
@@ -132,6 +131,11 @@ impl NodeConfig {
         self.launch.as_ref()?.store.private.as_deref()
     }
 
+    /// See [`Claim::is_tentative`].
+    pub(crate) fn has_tentative_store(&self) -> bool {
+        self.private_store().is_some_and(Claim::is_tentative)
+    }
+
     /// How long the store must keep the events of the application's earlier runs, if this run stores no history.
     pub(crate) fn earlier_ttl(&self) -> Duration {
         self.launch.as_ref().map_or(Duration::ZERO, |launch| launch.store.earlier_ttl)
@@ -153,6 +157,18 @@ impl NodeConfig {
     /// Whether visitors use `server.listen`. Otherwise it is a port on loopback that only the application knows.
     pub(crate) fn has_public_client_port(&self) -> bool {
         !self.has_application() || self.is_set_by_operator("server.listen")
+    }
+
+    /// The port of `server.listen`, if visitors use it.
+    pub(crate) fn public_client_port(&self) -> Option<u16> {
+        self.has_public_client_port().then(|| self.server.listen.port())
+    }
+
+    /// The seeds and the fingerprints of the secrets, by which a store folder recognizes its cluster. Empty without a
+    /// secret.
+    pub(crate) fn cluster_marks(&self) -> Vec<String> {
+        let Some(secret) = self.secret() else { return Vec::new() };
+        self.cluster.seeds.iter().cloned().chain(secret.fingerprints()).collect()
     }
 
     /// Whether a file, a variable or a flag sets the key, and not merely a default of the command or the application.

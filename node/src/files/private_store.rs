@@ -1,38 +1,36 @@
 //! The folder that `starling start` chooses for a store, and its record of the application to which it belongs.
 //!
-//! Invariant: the folder is never inside the application's directory, because the application may serve the files there
-//! to anyone.
+//! Invariant: a start that may be of another service neither shortens the folder's retention nor becomes its owner,
+//! until it has listened on a recorded port.
 
 use std::{
     ffi::OsString,
     fs::{self, DirBuilder},
     io,
-    os::unix::fs::DirBuilderExt,
+    os::unix::{ffi::OsStringExt, fs::DirBuilderExt},
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, UNIX_EPOCH},
 };
 
-use anyhow::ensure;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::durable;
 
-/// A file in the store folder that holds the path of the application's directory, so that an operator can identify the
-/// folder.
+/// A file in the store folder that holds the path of the application's directory, through its release link if it has
+/// one.
 const DIRECTORY_FILE: &str = "application";
 const RECORD_FILE: &str = "owner.json";
-/// The retention assumed for a store folder of 0.7.0, which did not record it. This is the largest allowed
-/// `replay.ttl`.
+/// The retention assumed for a store folder without a record, as releases before 0.8.0 wrote it. This is the largest
+/// allowed `replay.ttl`.
 const UNKNOWN_TTL: Duration = Duration::from_hours(30 * 24);
 
 /// What the last `starling start` has saved in a store folder about the application that uses it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
-    /// The application's environment variable `PORT`. `None` in a folder that 0.7.0 has written.
+    /// The application's environment variable `PORT`. `None` in a folder without a record.
     pub(crate) port_variable: Option<String>,
     /// The ports on which the application has listened.
     pub(crate) ports: Vec<u16>,
@@ -43,6 +41,24 @@ pub(crate) struct Record {
     /// When all stored events will have expired, as Unix time. It is set once the application is started without
     /// history.
     pub(crate) expiry: Option<Duration>,
+    /// See [`Owner::start`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) start: Option<String>,
+    /// See [`Owner::release`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) release: Option<String>,
+}
+
+/// The application that claims a store folder.
+#[derive(Debug)]
+pub(crate) struct Owner {
+    /// The path of its directory that stays valid across deploys.
+    pub(crate) directory: PathBuf,
+    /// That directory with all links resolved, unless there are none. It identifies the folder if the link is removed.
+    pub(crate) release: Option<String>,
+    pub(crate) port_variable: String,
+    /// A hash of `PORT` and the command. It distinguishes the services of one directory before they listen.
+    pub(crate) start: String,
 }
 
 /// The path of a store folder that `starling start` has chosen for an application. The folder need not exist.
@@ -50,16 +66,8 @@ pub(crate) struct Record {
 pub(crate) struct PrivateStore(PathBuf);
 
 impl PrivateStore {
-    /// The store folder, below the user's `state` directory, of an application that runs in `current`. `identity`
-    /// yields the application's directory, its `PORT` and its command.
-    pub(crate) fn locate<'a>(
-        state: &Path,
-        current: &Path,
-        identity: impl Iterator<Item = &'a OsString>,
-    ) -> anyhow::Result<PrivateStore> {
-        ensure!(!is_inside(state, current), "{} is inside the application's folder", state.display());
-        let hash = xxh3_64(&Vec::from_iter(identity.map(|part| part.as_encoded_bytes())).join(&0));
-        Ok(PrivateStore(state.join(format!("starling/{hash:016x}"))))
+    pub(super) fn new(path: PathBuf) -> PrivateStore {
+        PrivateStore(path)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -67,15 +75,28 @@ impl PrivateStore {
     }
 
     /// Creates the store folder if necessary, and checks that it is writable. `record` has the ports and the retention
-    /// time of the application's previous run, and `ttl` is the retention time of this run.
-    pub(crate) fn claim(&self, directory: &Path, mut record: Record, ttl: Duration) -> io::Result<Claim> {
+    /// time of the folder's previous run, and `ttl` is the retention time of this run. For `is_tentative`, see
+    /// [`Claim::is_tentative`].
+    pub(crate) fn claim(
+        &self,
+        owner: Owner,
+        mut record: Record,
+        ttl: Duration,
+        is_tentative: bool,
+    ) -> io::Result<Claim> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-        if !self.belongs_to(directory) {
-            fs::write(self.0.join(DIRECTORY_FILE), directory.as_os_str().as_encoded_bytes())?;
-        }
         record.ttl = if record.ports.is_empty() { ttl } else { ttl.max(record.ttl) };
+        if !is_tentative {
+            self.assign(&owner, &mut record)?;
+        }
         self.save(&record)?;
-        Ok(Claim { folder: self.clone(), ttl, record: record.into(), is_confirmed: AtomicBool::new(false) })
+        let is_confirmed = AtomicBool::new(false);
+        Ok(Claim { folder: self.clone(), owner, ttl, record: record.into(), is_tentative, is_confirmed })
+    }
+
+    /// The directory of the application to which the folder belongs.
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        Some(OsString::from_vec(fs::read(self.0.join(DIRECTORY_FILE)).ok()?).into())
     }
 
     pub(crate) fn record(&self) -> Record {
@@ -84,21 +105,32 @@ impl PrivateStore {
         saved.unwrap_or(Record { ttl, ..Record::default() })
     }
 
-    /// Writes `record` to the folder unless the file already has it, so that a full disk does not prevent a restart.
+    /// Makes `owner` the folder's application. The caller must then save `record`.
+    fn assign(&self, owner: &Owner, record: &mut Record) -> io::Result<()> {
+        if self.directory().as_ref() != Some(&owner.directory) {
+            let saved = durable::replace(&self.0.join(DIRECTORY_FILE), owner.directory.as_os_str().as_encoded_bytes());
+            unless_full(saved, || self.directory().is_some())?;
+        }
+        record.port_variable = Some(owner.port_variable.clone());
+        record.start = Some(owner.start.clone());
+        record.release.clone_from(&owner.release);
+        Ok(())
+    }
+
+    /// Writes `record` to the folder, unless the file already has it.
     fn save(&self, record: &Record) -> io::Result<()> {
-        let (file, text) = (self.0.join(RECORD_FILE), serde_json::to_vec(record)?);
+        let file = self.0.join(RECORD_FILE);
+        let text = serde_json::to_vec(record)?;
         if fs::read(&file).is_ok_and(|saved| saved == text) {
             return Ok(rustix::fs::access(&self.0, rustix::fs::Access::WRITE_OK)?);
         }
-        durable::replace(&file, &text)
+        unless_full(durable::replace(&file, &text), || self.has_same_limits(record))
     }
 
-    /// The store folders of other commands that were started in `directory` with the same `PORT` variable.
-    pub(crate) fn siblings(&self, directory: &Path, port_variable: &str) -> Vec<PrivateStore> {
-        let entries = self.0.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
-        let others =
-            entries.map(|entry| PrivateStore(entry.path())).filter(|it| it != self && it.belongs_to(directory));
-        others.filter(|it| it.record().port_variable.as_deref() == Some(port_variable)).collect()
+    /// Whether the saved record protects the events as `record` would, and so differs only in its hints.
+    fn has_same_limits(&self, record: &Record) -> bool {
+        let Record { ports, cluster, ttl, expiry, .. } = self.record();
+        ports == record.ports && cluster == record.cluster && ttl == record.ttl && expiry == record.expiry
     }
 
     /// When the last event stored in this folder expires, as Unix time. `None` if the folder has never stored history.
@@ -111,21 +143,25 @@ impl PrivateStore {
     pub(crate) fn is_in_use(&self) -> bool {
         persistence::is_in_use(&self.0).unwrap_or(false)
     }
+}
 
-    fn belongs_to(&self, directory: &Path) -> bool {
-        fs::read(self.0.join(DIRECTORY_FILE)).is_ok_and(|named| named == directory.as_os_str().as_encoded_bytes())
-    }
+/// Ignores a full disk if the file's earlier content suffices, so that such a disk does not prevent a restart.
+fn unless_full(saved: io::Result<()>, suffices: impl FnOnce() -> bool) -> io::Result<()> {
+    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    if saved.as_ref().is_err_and(is_full) && suffices() { Ok(()) } else { saved }
 }
 
 /// The store folder that this run of `starling start` uses.
 ///
-/// The folder may belong to another service with the same command, which shows only when the application listens on a
+/// The folder may belong to another service in the same directory, which shows only when the application listens on a
 /// port. Until then ([`Claim::confirm`]), the longer of the previous and the current retention time applies.
 #[derive(Debug)]
 pub(crate) struct Claim {
     folder: PrivateStore,
+    owner: Owner,
     ttl: Duration,
     record: Mutex<Record>,
+    is_tentative: bool,
     is_confirmed: AtomicBool,
 }
 
@@ -139,12 +175,20 @@ impl Claim {
         self.record.lock().ttl
     }
 
-    /// A port of the service that last used this folder, if it listened on none of `ports` and so may be a different
-    /// service. Always `None` after [`Claim::confirm`].
-    pub(crate) fn other_port(&self, ports: &[u16]) -> Option<u16> {
-        let earlier = &self.record.lock().ports;
-        let is_same = self.is_confirmed.load(Relaxed) || ports.iter().any(|port| earlier.contains(port));
-        earlier.first().copied().filter(|_| !is_same)
+    /// Whether a start with another command or `PORT` has left the folder, and no port has been confirmed yet. The node
+    /// must not apply its own settings to the stored events meanwhile.
+    pub(crate) fn is_tentative(&self) -> bool {
+        self.is_tentative && !self.is_confirmed.load(Relaxed)
+    }
+
+    /// Whether the folder is known to belong to a service on one of `ports`. Always true after [`Claim::confirm`].
+    pub(crate) fn covers(&self, ports: &[u16]) -> bool {
+        self.is_confirmed.load(Relaxed) || self.record.lock().ports.iter().any(|port| ports.contains(port))
+    }
+
+    /// A port of the service that last used this folder.
+    pub(crate) fn port(&self) -> Option<u16> {
+        self.record.lock().ports.first().copied()
     }
 
     /// Records that the application listens on these ports, and applies this start's retention time. This blocks on the
@@ -152,29 +196,32 @@ impl Claim {
     pub(crate) fn confirm(&self, ports: &[u16]) -> io::Result<()> {
         let mut record = self.record.lock();
         if !self.is_confirmed.swap(true, Relaxed) {
-            (record.ports, record.ttl) = (Vec::new(), self.ttl);
+            record.ports.clear();
+            record.ttl = self.ttl;
         }
         record.ports.extend(ports);
         record.ports.sort_unstable();
         record.ports.dedup();
+        self.folder.assign(&self.owner, &mut record)?;
         self.folder.save(&record)
     }
-}
-
-/// Whether `path`, which need not exist, is inside `folder`, which must be canonical. False if `folder` is the root.
-fn is_inside(path: &Path, folder: &Path) -> bool {
-    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
-    folder.parent().is_some() && existing.is_some_and(|existing| existing.starts_with(folder))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Written by a member of a cluster that ran with `--replay` and `PORT=8080`.
+    const OF_0_8_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/owner-0.8.0.json"));
+
     #[test]
-    fn an_application_keeps_the_folder_that_version_0_6_0_gave_it() {
-        let parts = ["/usr", "3000", "node", "server.js"].map(OsString::from);
-        let folder = PrivateStore::locate(Path::new("/state"), Path::new("/usr"), parts.iter()).unwrap();
-        assert_eq!(folder.path(), Path::new("/state/starling/79d4a1215fb82c22"));
+    fn the_record_of_version_0_8_0_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(RECORD_FILE), OF_0_8_0).unwrap();
+        let record = PrivateStore::new(dir.path().to_owned()).record();
+        assert_eq!(record.port_variable.as_deref(), Some("8080"));
+        assert_eq!(record.ports, [8080]);
+        assert_eq!(record.cluster, ["chat-a832229f.test:17946", "dOPxubFYDiQY615TTQBRRc5pQ3VeVMsYWbcfezWWOr8"]);
+        assert_eq!((record.ttl, record.expiry), (Duration::from_hours(24), None));
     }
 }

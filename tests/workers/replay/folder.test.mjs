@@ -1,14 +1,15 @@
 // The private folder of an application's history: which instance gets it, which is refused, and when it is deleted.
 
 import assert from "node:assert/strict";
-import { cpSync, existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { chmodSync, cpSync, existsSync, mkdirSync, readdirSync, rmSync, statSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
 import { freshFolder, saved } from "../../support/scratch.mjs";
 import { newSecret } from "../../support/service/service.mjs";
 import { pause } from "../../support/wait.mjs";
-import { beside, Page, REPLAY, serviceOf, text } from "./pages.mjs";
+import { beside, Page, REPLAY, RETAIN, score, serviceOf, text } from "./pages.mjs";
 
 /**
  * @typedef {import("../../support/service/instance.mjs").Instance} Instance
@@ -16,6 +17,8 @@ import { beside, Page, REPLAY, serviceOf, text } from "./pages.mjs";
  */
 
 await isolate();
+// The last place for a private folder is read-only, as in a container with a read-only root.
+execFileSync("mount", ["-t", "tmpfs", "-o", "ro", "tmpfs", "/var/tmp"]);
 
 const OTHER_COMMAND = [process.execPath, "--no-warnings", beside("server.mjs")];
 const NAMES_BOTH_SETTINGS = /store\.dir.*store\.kind = "memory"/;
@@ -25,6 +28,17 @@ const sharing = (t, release = {}) => serviceOf("node", { mode: "keep", cwd: fres
 const folderOf = (/** @type {Instance} */ instance) => /the history is in (\S+)/.exec(instance.program.output)[1];
 const late = async (/** @type {Instance} */ instance, room = "lobby") => (await Page.open(instance, [["join", room]])).shown(room);
 const say = async (/** @type {Instance} */ instance, /** @type {string} */ value, room = "lobby") => (await Page.open(instance, [["join", room], text(value, room)])).shown(room);
+
+/** The `score` that a new page gets. Values arrive oldest first, so none can follow a new `clock`. @param {Instance} instance */
+async function lateScore(instance) {
+  await (await Page.open(instance)).do(["emit", "clock", 0, "lobby", null]);
+  const page = await Page.open(instance, [["join", "lobby"]]);
+  await page.until(() => page.events.some(([name]) => name === "clock"));
+  return page.events.find(([name]) => name === "score")?.[1];
+}
+
+/** A start whose application listens on `port`, whatever `PORT` is. Each `name` is another command. @param {number} port @param {string} name */
+const fixed = (port, name, env = {}) => ({ port, command: ["env", `PORT=${port}`, process.execPath, beside("server.mjs"), name], env: { PORT: undefined, ...env } });
 
 /** Fails unless the instance exits with an error, and its last line matches. @param {Instance} instance @param {...RegExp} reasons */
 async function refused({ program }, ...reasons) {
@@ -48,9 +62,9 @@ test("the history survives forming a cluster and a stop of all instances, outsid
 test("an instance that cannot get a history folder of its own is refused only if it stores history", async (t) => {
   const service = sharing(t);
   await service.add();
-  const unwritable = { XDG_STATE_HOME: saved("") };
-  const obstacles = { "another instance uses": {}, "cannot write": unwritable, "inside the application": { XDG_STATE_HOME: join(service.release.cwd, "state") } };
-  for (const [why, env] of Object.entries(obstacles)) await refused(await service.spawn({ env }), new RegExp(why), NAMES_BOTH_SETTINGS);
+  const unwritable = { XDG_STATE_HOME: saved(""), TMPDIR: service.release.cwd };
+  for (const command of [service.release.command, OTHER_COMMAND]) await refused(await service.spawn({ command }), /another instance uses/, NAMES_BOTH_SETTINGS);
+  await refused(await service.spawn({ env: unwritable }), /cannot write/, NAMES_BOTH_SETTINGS);
   await refused(await service.spawn({ mode: "mesh", flags: [], env: { ...unwritable, STARLING_WORKERS__HISTORY: "chat:*" } }), NAMES_BOTH_SETTINGS);
   assert.equal(folderOf(await service.add({ env: { ...unwritable, STARLING_STORE__KIND: "memory" } })), "memory,");
   for (const flags of [[], ["--config", saved("")]]) await service.add({ flags, env: unwritable });
@@ -78,18 +92,74 @@ test("a service on another port does not get the events in the folder", async (t
   assert.deepEqual(await late(await service.add(onPort(8001))), ["north"]);
 });
 
-test("a start with a changed command is refused while the earlier command's history folder has events", async (t) => {
+test("neither the command nor PORT changes the history, and a start of another service leaves it intact", async (t) => {
+  const service = sharing(t, { flags: [...REPLAY, ...RETAIN] });
+  const first = await service.add(fixed(8001, "a"));
+  await (await Page.open(first, [["join", "lobby"], text("kept"), score(3, "lobby")])).shown("lobby");
+  await service.stop(first);
+  await service.stop(await service.add({ ...fixed(8002, "without history"), flags: [] }));
+  for (const other of [fixed(8002, "other"), { port: 8002 }]) {
+    await refused(await service.spawn({ ...other, flags: REPLAY }), new RegExp(`port 8002, but ${folderOf(first)} has the history of a service on port 8001.*store\\.dir`));
+  }
+  for (const start of [fixed(8001, "b"), { port: 8001 }, fixed(8001, "c")]) {
+    const again = await service.add(start);
+    assert.deepEqual([await late(again), await lateScore(again)], [["kept"], 3]);
+    await service.stop(again);
+  }
+  await service.stop(await service.add({ ...fixed(8001, "without --retain"), flags: [] }));
+  const last = await service.add(fixed(8001, "c"));
+  assert.deepEqual([await late(last), await lateScore(last)], [["kept"], undefined]);
+});
+
+test("each service of a directory keeps its history, and --port selects one for a new command", async (t) => {
   const service = sharing(t);
-  await service.stop(await service.add({ command: [...OTHER_COMMAND, "without events"] }));
-  const first = await service.add();
+  const starts = { chat: fixed(8001, "chat"), game: fixed(8002, "game"), board: { port: 8003 } };
+  for (const [name, start] of Object.entries(starts)) await say(await service.add(start), name);
+  for (const instance of service.instances) await service.stop(instance);
+  await refused(await service.spawn(fixed(8001, "new")), /would start an empty history.*--port 8001/);
+  starts.chat = { ...fixed(8001, "new"), flags: [...REPLAY, "--port", "8001"] };
+  for (const [name, start] of Object.entries(starts).toReversed()) assert.deepEqual(await late(await service.add(start)), [name]);
+});
+
+test("the history follows a release link of any name, and of several links the recorded one", async (t) => {
+  const root = freshFolder();
+  const service = sharing(t, { env: { PWD: undefined } });
+  const deploy = (/** @type {string} */ release, /** @type {string[]} */ ...links) => {
+    mkdirSync(join(root, release), { recursive: true });
+    for (const link of links) {
+      rmSync(join(root, link), { force: true });
+      symlinkSync(release, join(root, link));
+    }
+    return { cwd: join(root, release) };
+  };
+  await refused(await service.spawn(deploy("other", "one", "two")), /both .*one and .*two lead to/);
+  const first = await service.add(deploy("releases/1"));
   await say(first, "kept");
   await service.stop(first);
-  const written = () => readdirSync(folderOf(first), { recursive: true }).map((name) => [name, statSync(join(folderOf(first), name)).mtimeMs]);
-  const before = written();
-  await service.stop(await service.add({ command: OTHER_COMMAND, flags: [] }));
-  assert.deepEqual(written(), before, "a start without history has opened the store");
-  for (let attempt = 0; attempt < 2; attempt++) await refused(await service.spawn({ command: OTHER_COMMAND }), new RegExp(`${folderOf(first)} has events.*store\\.dir`));
-  assert.deepEqual(await late(await service.add({ command: OTHER_COMMAND, env: { STARLING_STORE__DIR: folderOf(first) } })), ["kept"]);
+  for (const [release, ...links] of [["releases/2", "live"], ["v3", "latest", "live"], ["v4", "live"]]) {
+    const next = await service.add(deploy(release, ...links));
+    assert.deepEqual(await late(next), ["kept"], release);
+    await service.stop(next);
+  }
+  rmSync(join(root, "live"));
+  assert.deepEqual(await late(await service.add(deploy("v4"))), ["kept"]);
+});
+
+test("without a usable home the history lies in a private temporary folder, and an existing one wins", async (t) => {
+  const [TMPDIR, STATE_DIRECTORY, HOME] = [freshFolder(), freshFolder(), freshFolder()];
+  const service = sharing(t, { env: { XDG_STATE_HOME: undefined, TMPDIR } });
+  const first = await service.add({ env: { HOME: service.release.cwd } });
+  await say(first, "kept");
+  await service.stop(first);
+  const temporary = join(TMPDIR, `starling-${process.getuid()}`);
+  assert.deepEqual([folderOf(first).startsWith(temporary), statSync(temporary).mode & 0o777, readdirSync(service.release.cwd)], [true, 0o700, []]);
+  const second = await service.add({ env: { HOME, STATE_DIRECTORY } });
+  assert.deepEqual(await late(second), ["kept"]);
+  await service.stop(second);
+
+  chmodSync(temporary, 0o777);
+  await refused(await service.spawn({ env: { HOME: saved("") } }), /not a folder of this user with mode 0700/);
+  assert.ok(folderOf(await service.add({ env: { HOME, STATE_DIRECTORY: `${STATE_DIRECTORY}:${HOME}` } })).startsWith(STATE_DIRECTORY));
 });
 
 test("a rollout can change the command, but another cluster cannot use the history folder", async (t) => {
@@ -99,8 +169,7 @@ test("a rollout can change the command, but another cluster cannot use the histo
   await say(old[0], "kept");
   const changed = await service.restart(old[0], { command: OTHER_COMMAND });
   assert.deepEqual(await late(changed), ["kept"]);
-  const erased = await changed.command(["history", "erase", "private"]);
-  assert.deepEqual([erased.code, erased.output.includes(`remain in ${folderOf(old[0])}`)], [1, true], erased.output);
+  assert.equal(folderOf(changed), folderOf(old[0]));
   await service.healthy();
   for (const instance of [old[1], changed]) await instance.stop();
 
@@ -124,6 +193,15 @@ test("an instance with a copy of another's history folder picks a new node numbe
   assert.deepEqual(await late(second), ["copied", "later"]);
 });
 
+for (const fixture of ["peers-killed-0.8.0.json", "peers-withholding-0.8.0.json"]) {
+  test(`an instance awaits the peers that ${fixture} names`, async (t) => {
+    const folder = freshFolder();
+    cpSync(beside(`../../../node/tests/fixtures/${fixture}`), join(folder, "peers.json"));
+    const instance = await sharing(t, { env: { STARLING_STORE__DIR: folder } }).add();
+    assert.match((await instance.command(["status"])).output, /old events are withheld.*8587, 54635/);
+  });
+}
+
 test("a start without --replay keeps the stored events, and can erase them", async (t) => {
   const service = sharing(t);
   const first = await service.add();
@@ -140,14 +218,14 @@ test("a start without --replay keeps the stored events, and can erase them", asy
   assert.deepEqual([partial.code, partial.output.includes(`remain in ${folderOf(first)}`)], [1, true], partial.output);
 });
 
-for (const [change, release] of Object.entries({ "without the flag": { flags: [] }, "of another command": { command: OTHER_COMMAND } })) {
+for (const [change, release] of Object.entries({ "without the flag": {}, "of another command without the flag": { command: OTHER_COMMAND } })) {
   test(`a start ${change} deletes the folder once its events have expired`, async (t) => {
     const service = sharing(t, { env: { STARLING_REPLAY__TTL: "1s" } });
     const first = await service.add();
     await say(first, "expires");
     await service.stop(first);
     await pause(1100);
-    await service.add(release);
+    await service.add({ ...release, flags: [] });
     assert.equal(existsSync(folderOf(first)), false);
   });
 }

@@ -189,7 +189,9 @@ fn load_tombstones(store: &Store) -> Tombstones {
 fn registry(config: &NodeConfig, shards: usize) -> Registry {
     let link_shards = if config.packs_shards() { 1 } else { shards };
     let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };
-    let dir = (config.store.kind == StoreKind::Sled).then_some(config.store.dir.as_path());
+    // The supervisor loads the file of a tentative folder once the application has listened on the folder's port.
+    let is_own = config.store.kind == StoreKind::Sled && !config.has_tentative_store();
+    let dir = is_own.then_some(config.store.dir.as_path());
     workers.retained_names().open(&config.replay, dir, clock::wall_ms());
     if let Some(unused) = config.launch.as_ref().and_then(|launch| launch.store.unused.as_deref()) {
         RetainedNames::default().open(&Replay::default(), Some(unused), 0);

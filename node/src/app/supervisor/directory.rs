@@ -15,10 +15,23 @@ use crate::state::reloads::CURRENT_LINK;
 /// The mode bits of a shared folder such as `/tmp`: sticky, or writable by all.
 const SHARED: u32 = 0o1002;
 
-/// The path to the application's working directory that stays valid across deploys, such as one through a symbolic link
-/// that a deploy repoints. `resolved` is that directory with all links resolved.
-pub(crate) fn application_directory(resolved: &Path) -> PathBuf {
-    choose(resolved, env::var_os("PWD").map(PathBuf::from), &aliases(resolved))
+/// The paths to the application's directory through a link that a deploy may move. `resolved` is that directory with
+/// all links resolved. There are several if neither `PWD` nor the name `current` selects one.
+pub(crate) fn release_links(resolved: &Path) -> Vec<PathBuf> {
+    let mut aliases = aliases(resolved);
+    let followed = choose(resolved, env::var_os("PWD").map(PathBuf::from), &aliases);
+    if followed != resolved {
+        return vec![followed];
+    }
+    // A link to a folder further up, such as `/srv` to `/var/srv`, is part of the system's layout.
+    let depth = |path: &PathBuf| {
+        let link = path.ancestors().find(|it| it.is_symlink())?;
+        Some(link.canonicalize().ok().filter(|target| !link.starts_with(target))?.components().count())
+    };
+    let deepest = aliases.iter().filter_map(depth).max();
+    aliases.retain(|path| deepest.is_some() && depth(path) == deepest);
+    aliases.sort();
+    aliases
 }
 
 /// The other paths of `resolved`, each through a link in one of the folders above it.

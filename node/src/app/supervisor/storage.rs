@@ -4,47 +4,98 @@
 //! Invariant: a store folder records the ports of the service that last used it. They are compared only with the first
 //! ports that the application requests, so it may later move to any port.
 
-use anyhow::bail;
+use std::path::Path;
 
 use crate::{
-    config::{NodeConfig, StoreKind},
-    state::NodeState,
+    config::{NodeConfig, Replay, StoreKind},
+    files::private_store::{Claim, PrivateStore},
+    runtime::clock,
+    state::{NodeState, idle_store},
+    worker::retained::RetainedNames,
 };
 
-/// Fails if the store folder that `starling start` has chosen holds the events of a service that listened on none of
-/// `ports`, and so is probably another service.
+const REMEDY: &str =
+    "set STARLING_STORE__DIR (store.dir) to that folder if it is the same service, and otherwise to another";
+
+/// Fails if a service on `ports` would get the events of a service on another port, or would start an empty history
+/// while another folder of its directory has events. The latter is allowed if a peer serves, which has them too.
+///
+/// At the first start on a port, this blocks while it reads the other folders.
 pub(super) fn check_ports(node: &NodeState, ports: &[u16]) -> Result<(), String> {
     let settings = node.settings();
-    let (Some(claim), Some(port)) = (settings.config.private_store(), ports.first()) else { return Ok(()) };
-    let has_events = || node.store.inventory().values().any(|slot| slot.last > 0);
-    let Some(earlier) = claim.other_port(ports).filter(|_| has_events()) else { return Ok(()) };
-    Err(format!(
-        "the application listens on port {port}, but {} has the history of a service on port {earlier}: set \
-         STARLING_STORE__DIR (store.dir) to that folder if it is the same service, and otherwise to another",
-        claim.path().display()
-    ))
+    let config = &settings.config;
+    let claim = config.private_store().filter(|claim| !claim.covers(ports));
+    let (Some(claim), Some(port)) = (claim, ports.first()) else { return Ok(()) };
+    let has_own_events = node.store.inventory().values().any(|slot| slot.last > 0);
+    if let Some(earlier) = claim.port().filter(|_| has_own_events) {
+        return Err(describe(*port, claim.path(), Some(earlier)));
+    }
+    if has_own_events || !config.has_history() || node.health.has_serving_peer() {
+        return Ok(());
+    }
+    let is_active = |folder: &&PrivateStore| folder.is_in_use() || idle_store::has_events(folder);
+    if let Some(folder) = other_folders(config).filter(|it| has_served_on(it, ports)).find(is_active) {
+        let folder = folder.path().display();
+        return Err(format!(
+            "the application would start an empty history, although {folder} has that of port {port}: add --port \
+             {port}, or {REMEDY}"
+        ));
+    }
+    let stopped = other_folders(config).find(|it| !has_served_on(it, ports) && idle_store::has_events(it));
+    stopped.map_or(Ok(()), |folder| Err(describe(*port, folder.path(), folder.record().ports.first().copied())))
+}
+
+fn describe(port: u16, folder: &Path, earlier: Option<u16>) -> String {
+    let earlier = earlier.map_or_else(|| "unknown".to_owned(), |port| port.to_string());
+    let folder = folder.display();
+    format!(
+        "the application listens on port {port}, but {folder} has the history of a service on port {earlier}: {REMEDY}"
+    )
+}
+
+/// Applies [`check_ports`] to `server.listen` if visitors use that, because the application may then listen nowhere.
+pub(in crate::app) fn check_client_port(node: &NodeState) -> anyhow::Result<()> {
+    let settings = node.settings();
+    let (Some(claim), Some(port)) = (settings.config.private_store(), settings.config.public_client_port()) else {
+        return Ok(());
+    };
+    // If the folder records only other ports, the application's own port decides.
+    if claim.port().is_none() || claim.covers(&[port]) {
+        check_ports(node, &[port]).map_err(anyhow::Error::msg)?;
+        record_ports(node, &[]);
+    }
+    Ok(())
 }
 
 /// Records in the store folder the ports on which the node listens for the application. This does blocking file I/O.
 pub(super) fn record_ports(node: &NodeState, ports: &[u16]) {
-    if let Some(claim) = node.settings().config.private_store()
-        && let Err(error) = claim.confirm(ports)
-    {
+    let settings = node.settings();
+    let config = &settings.config;
+    let ports = Vec::from_iter(ports.iter().copied().chain(config.public_client_port()));
+    if let Some(claim) = config.private_store() {
+        confirm(node, claim, &ports);
+    }
+    // The retained values in this service's other folders miss what it broadcasts from now on.
+    for folder in other_folders(config).filter(|it| has_served_on(it, &ports) && !it.is_in_use()) {
+        RetainedNames::default().open(&Replay::default(), Some(folder.path()), 0);
+    }
+}
+
+fn confirm(node: &NodeState, claim: &Claim, ports: &[u16]) {
+    if claim.is_tentative() {
+        node.workers.retained_names().open(&node.settings().config.replay, Some(claim.path()), clock::wall_ms());
+    }
+    if let Err(error) = claim.confirm(ports) {
         tracing::warn!(%error, "cannot record the application's port in {}", claim.path().display());
     }
 }
 
-/// Fails if the application's command has changed, so that it would get a new, empty store folder while the old
-/// command's folder has events. It does not fail if a peer is serving, because that peer has the events too.
-pub(in crate::app) fn check_command(node: &NodeState) -> anyhow::Result<()> {
-    let settings = node.settings();
-    let other = settings.config.launch.as_ref().and_then(|launch| launch.store.left_behind.as_ref());
-    let Some(folder) = other.filter(|_| !node.health.has_serving_peer()) else { return Ok(()) };
-    bail!(
-        "this command would start an empty history, and {} has events of another command in this directory: set \
-         STARLING_STORE__DIR (store.dir) to that folder to continue them, or to another folder, or delete it",
-        folder.path().display()
-    )
+fn other_folders(config: &NodeConfig) -> impl Iterator<Item = &PrivateStore> {
+    config.launch.iter().flat_map(|launch| &launch.store.others)
+}
+
+fn has_served_on(folder: &PrivateStore, ports: &[u16]) -> bool {
+    folder.record().ports.iter().any(|port| ports.contains(port))
 }
 
 /// Logs at startup which events are stored, and in which folder or whether in memory.

@@ -1,5 +1,5 @@
 //! Chooses where `starling start` keeps its store, unless the operator has configured that. The *private folder* is a
-//! folder for this application and command in the user's state directory.
+//! folder for the application's directory and port, in one of the user's directories for state.
 //!
 //! | Condition | Store | If the private folder is unavailable |
 //! |---|---|---|
@@ -9,36 +9,32 @@
 //!
 //! Invariant: a folder is deleted only if no process uses it, and all its events have expired.
 
-use std::{env, ffi::OsString, fs, path::PathBuf, sync::Arc, time::Duration};
+mod application;
+mod choice;
+
+use std::{fs, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, ensure};
 
+use self::{
+    application::{Application, Found},
+    choice::Choice,
+};
 use crate::{
-    app::application_directory,
-    auth::Revoked,
     config::{
         Code, Launch, NodeConfig, Problem, StoreKind,
         commands::{START, flag},
     },
-    files::private_store::{PrivateStore, Record},
+    files::{private_store::PrivateStore, state_root::StateRoot},
     runtime::clock,
     state::{
-        idle_store::{has_events, may_have_events},
-        replicated_set,
+        idle_store::{has_events, has_restrictions, has_revocations, may_have_events},
         settings::Settings,
     },
 };
 
 const REMEDY: &str = "set STARLING_STORE__DIR (store.dir) to a folder of this instance, or STARLING_STORE__KIND=memory \
     (store.kind = \"memory\") if the history may end with the last instance";
-
-/// The application's default store folder, with the working directory and the `PORT` variable that identify the
-/// application.
-struct Home {
-    folder: PrivateStore,
-    directory: PathBuf,
-    port_variable: String,
-}
 
 /// Chooses where the store is kept, and adds that to the defaults in `launch`. `configured` is the configuration that
 /// was loaded with `launch`.
@@ -51,80 +47,94 @@ pub(super) fn place(configured: &NodeConfig, launch: &mut Launch) -> Result<(), 
         let remedy = "move it out of the application's folder, and name its place in store.dir or STARLING_STORE__DIR";
         return Err(Problem::new(Code::Unsafe, text).hint(remedy));
     }
-    let home = Home::find(launch);
-    let is_other =
-        |folder: &PrivateStore| !has_disk || folder.path().canonicalize().ok() != store.dir.canonicalize().ok();
+    let application = Application::of(launch)
+        .map_err(|error| Problem::new(Code::Value, format!("cannot read the working directory: {error}")))?;
+    let roots = StateRoot::all(application.resolved());
+    let mut found = application.find_folders(&roots);
+    found.retain(|it| !has_disk || it.folder.path().canonicalize().ok() != store.dir.canonicalize().ok());
     let is_needed = configured.has_history() || is_set("store.kind") || !store.sync_namespaces.is_empty();
     let wants_folder = !is_decided && (is_needed || has_disk);
-    let mut has_own_events = false;
-    if let Ok(Home { folder, directory, port_variable }) = &home {
-        let siblings = Vec::from_iter(folder.siblings(directory, port_variable).into_iter().filter(is_other));
-        let own = Some(folder).filter(|folder| !wants_folder && is_other(folder));
-        let path = |folder: &PrivateStore| folder.path().to_owned();
-        launch.store.deleted = siblings.iter().chain(own).filter(|it| delete_if_expired(it)).map(path).collect();
-        launch.store.siblings = siblings;
-        has_own_events = is_other(folder) && may_have_events(folder);
+
+    let choice = Choice::new(&application, configured, &found);
+    let chosen = choice.folder(wants_folder && configured.has_history());
+    for it in &found {
+        let is_chosen = chosen.is_some_and(|chosen| chosen.folder == it.folder);
+        let is_related = choice.is_related(it);
+        if is_related && !(is_chosen && wants_folder) && delete_if_expired(&it.folder) {
+            launch.store.deleted.push(it.folder.path().to_owned());
+        } else if !is_chosen {
+            launch.store.others.push(it.folder.clone());
+            launch.store.siblings.extend(is_related.then(|| it.folder.clone()));
+        }
     }
-    if wants_folder || (has_own_events && !is_decided) {
-        let claimed = home.as_ref().map_err(|why| format!("{why:#}"));
-        match claimed.and_then(|home| home.claim(configured, launch).map_err(|why| format!("{why:#}"))) {
+    let with_events = chosen.map(|it| &it.folder).filter(|folder| may_have_events(folder));
+    if wants_folder || (with_events.is_some() && !is_decided) {
+        match claim(&application, &roots, chosen, configured, launch) {
             Ok(()) => return Ok(()),
             Err(why) if is_needed => {
-                return Err(Problem::new(Code::Conflict, format!("the store has no folder: {why}")).hint(REMEDY));
+                return Err(Problem::new(Code::Conflict, format!("the store has no folder: {why:#}")).hint(REMEDY));
             }
-            Err(why) => launch.store.problem = Some(why),
+            Err(why) => launch.store.problem = Some(format!("{why:#}")),
         }
         set_default(launch, "store.kind", "memory");
     }
-    launch.store.unused = home.ok().filter(|_| has_own_events).map(|home| home.folder.path().to_owned());
+    launch.store.unused = with_events.map(|folder| folder.path().to_owned());
     Ok(())
 }
 
-impl Home {
-    fn find(launch: &Launch) -> anyhow::Result<Home> {
-        let absolute = |path: &PathBuf| path.is_absolute();
-        let in_home = || Some(env::home_dir().filter(absolute)?.join(".local/state"));
-        let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(absolute).or_else(in_home);
-        let (state, current) = (state.context("neither XDG_STATE_HOME nor HOME is set")?, env::current_dir()?);
-        let directory = OsString::from(application_directory(&current));
-        let port = env::var_os("PORT").unwrap_or_default();
-        let identity = [&directory, &port, &launch.program].into_iter().chain(&launch.arguments);
-        let folder = PrivateStore::locate(&state, &current, identity)?;
-        Ok(Home { folder, directory: directory.into(), port_variable: port.to_string_lossy().into_owned() })
+/// Claims the `chosen` folder or a new one for the store, and sets the defaults in `launch` to use it.
+fn claim(
+    application: &Application,
+    roots: &[StateRoot],
+    chosen: Option<&Found>,
+    configured: &NodeConfig,
+    launch: &mut Launch,
+) -> anyhow::Result<()> {
+    let owner = application.as_owner(chosen)?;
+    let root = StateRoot::first_writable(roots);
+    // A folder gives way to a better directory once its events have expired. Without history, it holds only recoverable
+    // sessions, whose age is unknown.
+    let stays = |Found { folder, .. }: &&Found| {
+        let has_better = root.as_ref().is_ok_and(|root| !root.contains(folder));
+        let is_spent = || !may_have_events(folder) && !folder.is_in_use() && !has_restrictions(folder);
+        !(has_better && configured.has_history() && is_spent())
+    };
+    let kept = chosen.filter(stays);
+    let folder = match kept {
+        Some(found) => found.folder.clone(),
+        None => root?.folder(&application.folder_name(&owner)),
+    };
+    let name = folder.path().to_str().context("the name of the folder for state is not UTF-8")?;
+    ensure!(!folder.is_in_use(), "another instance uses {name}");
+    let mut record = folder.record();
+    if configured.secret().is_some() {
+        let earlier = std::mem::replace(&mut record.cluster, configured.cluster_marks());
+        // The folder belongs to this cluster if a seed address or a secret matches what the folder has recorded.
+        // The operator can therefore change the seeds or the secret, but not both at once.
+        let is_same = earlier.is_empty() || earlier.iter().any(|it| record.cluster.contains(it));
+        ensure!(is_same || !has_events(&folder), "{name} belongs to a cluster with another name and another secret");
     }
-
-    /// Claims this folder for the store, and sets the defaults in `launch` to use it.
-    fn claim(&self, configured: &NodeConfig, launch: &mut Launch) -> anyhow::Result<()> {
-        let (folder, earlier) = (&self.folder, self.folder.record());
-        let name = folder.path().to_str().context("the name of the folder for state is not UTF-8")?;
-        ensure!(!folder.is_in_use(), "another instance uses {name}");
-        let mut record = Record { port_variable: Some(self.port_variable.clone()), ..earlier.clone() };
-        if let Some(secret) = configured.secret() {
-            record.cluster = configured.cluster.seeds.iter().cloned().chain(secret.fingerprints()).collect();
-            // The folder belongs to this cluster if a seed address or a secret matches what the folder has recorded.
-            // The operator can therefore change the seeds or the secret, but not both at once.
-            let is_same = earlier.cluster.is_empty() || earlier.cluster.iter().any(|it| record.cluster.contains(it));
-            ensure!(is_same || !has_events(folder), "{name} belongs to a cluster with another name and another secret");
+    let mut ttl = record.ttl;
+    let mut earlier_ttl = Duration::ZERO;
+    if configured.has_history() {
+        ttl = history_ttl(configured);
+        record.expiry = None;
+    } else {
+        record.expiry = folder.expiry();
+        if record.expiry.is_some_and(|expiry| expiry > now()) {
+            earlier_ttl = ttl;
         }
-        let (mut ttl, mut earlier_ttl) = (earlier.ttl, Duration::ZERO);
-        if configured.has_history() {
-            (ttl, record.expiry) = (history_ttl(configured), None);
-            let is_new_command = earlier.ports.is_empty() && (earlier.port_variable.is_some() || earlier.ttl.is_zero());
-            if is_new_command {
-                launch.store.left_behind = launch.store.siblings.iter().find(|it| has_events(it)).cloned();
-            }
-        } else {
-            record.expiry = folder.expiry();
-            if record.expiry.is_some_and(|expiry| expiry > now()) {
-                earlier_ttl = ttl;
-            }
-        }
-        let claim = folder.claim(&self.directory, record, ttl).with_context(|| format!("cannot write to {name}"))?;
-        set_default(launch, "store.kind", "sled");
-        set_default(launch, "store.dir", name);
-        (launch.store.private, launch.store.earlier_ttl) = (Some(Arc::new(claim)), earlier_ttl);
-        Ok(())
     }
+    // A member of a cluster needs its store at once, to exchange it with its peers.
+    let is_tentative = kept.is_some_and(|it| !it.is_of_same_start) && !configured.has_mesh();
+    let claim = folder.claim(owner, record, ttl, is_tentative).with_context(|| format!("cannot write to {name}"))?;
+    set_default(launch, "store.kind", "sled");
+    set_default(launch, "store.dir", name);
+    launch.store.others.retain(|other| *other != folder);
+    launch.store.siblings.retain(|other| *other != folder);
+    launch.store.private = Some(Arc::new(claim));
+    launch.store.earlier_ttl = earlier_ttl;
+    Ok(())
 }
 
 fn set_default(launch: &mut Launch, path: &'static str, value: &str) {
@@ -150,6 +160,6 @@ fn now() -> Duration {
 fn delete_if_expired(folder: &PrivateStore) -> bool {
     folder.expiry().is_some_and(|expiry| expiry <= now())
         && !folder.is_in_use()
-        && !replicated_set::file(folder.path(), Revoked::KIND).exists()
+        && !has_revocations(folder)
         && fs::remove_dir_all(folder.path()).is_ok()
 }
