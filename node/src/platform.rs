@@ -29,7 +29,7 @@ pub(crate) use heap::heap_stats;
 pub(crate) use system::{
     Alarm, COUNTS_UDP_DROPS, MemoryGauge, anonymous_bytes, arguments_of, bind_abstract_socket, bind_local_socket,
     boot_id, container_arguments, cores, ended_children, ephemeral_ports, free_swap, group_members, ignores_hangup,
-    kernel_setting, listen, local_sockets, open_files, parent_of, port_owner_command, process_stats,
+    is_in_memory, kernel_setting, listen, local_sockets, open_files, parent_of, port_owner_command, process_stats,
     program_and_variable, program_of, receive_descriptor, resident_bytes, resource_limits, send, set_unsent_limit,
     set_user_timeout, share_port, total_memory, udp_drops, user_of,
 };

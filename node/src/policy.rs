@@ -165,6 +165,11 @@ impl Policy {
         self.replay.has_values(room)
     }
 
+    /// Whether `workers.history` selects a room.
+    pub(crate) fn is_history_room(&self, room: &str) -> bool {
+        self.replay.is_excluded(room)
+    }
+
     pub(crate) fn stores_for_joins(&self, room: &str) -> bool {
         self.has_replay(room) || self.has_values(room)
     }

@@ -12,7 +12,7 @@ use std::{
     ops::Range,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -50,10 +50,10 @@ pub(crate) struct Disk {
     budget: Budget,
     /// The retention that the caller needs now, if it exceeds that of `budget`.
     retention_ms: AtomicU64,
-    /// The size that the caller allows now, if it is below that of `budget`.
+    /// The memory that the caller allows now, if it is below that of `budget`.
     max_bytes: AtomicU64,
-    /// The bytes of memory that the store's user allows for the in-memory index.
-    index_bytes_max: AtomicU64,
+    /// Whether the periodic sweep applies the limits of single rooms.
+    sweeps_rooms: AtomicBool,
     /// The size of the readable records that a full store has removed.
     evicted: AtomicU64,
     index: Mutex<Index>,
@@ -92,7 +92,7 @@ impl Disk {
             budget,
             retention_ms,
             max_bytes,
-            index_bytes_max: AtomicU64::new(u64::MAX),
+            sweeps_rooms: AtomicBool::new(false),
             evicted,
             index,
             unsynced,
@@ -111,17 +111,17 @@ impl Disk {
         self.max_bytes.store(max_bytes, Relaxed);
     }
 
-    pub(crate) fn limit_index_to(&self, bytes: u64) {
-        self.index_bytes_max.store(bytes, Relaxed);
+    pub(crate) fn sweep_rooms(&self) {
+        self.sweeps_rooms.store(true, Relaxed);
     }
 
-    /// Whether the index takes more than half of the memory that it may have.
-    pub(crate) fn is_index_large(&self) -> Result<bool, Fault> {
-        Ok(self.index()?.memory_bytes() > self.index_bytes_max.load(Relaxed) / 2)
+    pub(crate) fn sweeps_rooms(&self) -> bool {
+        self.sweeps_rooms.load(Relaxed)
     }
 
+    /// Whether the records take memory: the volume has no files, or the caller limits them as memory.
     pub(crate) fn is_in_memory(&self) -> bool {
-        self.volume.overhead().is_none()
+        self.volume.overhead().is_none() || self.max_bytes.load(Relaxed) < u64::MAX
     }
 
     pub(crate) fn note_evicted(&self, bytes: u64) {

@@ -54,8 +54,8 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             if let Some(retention) = queue.retention() {
                 disk.retain_for(retention.longest_ttl());
                 trimmer.remove_deleted(disk, &*retention)?;
-                if disk.is_index_large()? {
-                    trimmer::shrink_index(disk, &*retention, now_ms)?;
+                if disk.sweeps_rooms() {
+                    trimmer::sweep_rooms(disk, &*retention, now_ms)?;
                 }
             }
             disk.expire(now_ms)?;

@@ -21,9 +21,13 @@ pub trait Retention: Send + Sync {
         Duration::ZERO
     }
 
+    /// Whether every sweep removes the room's unreadable records, once [`crate::Store::sweep_rooms`] has been called.
+    fn is_swept(&self, _room: &[u8]) -> bool {
+        false
+    }
+
     /// Whether a room is among the first to lose records when memory is short. A full in-memory store shortens the
-    /// largest such rooms before it evicts the oldest records of all rooms. [`crate::Store::limit_index_to`] also
-    /// affects only such rooms.
+    /// largest such rooms before it evicts the oldest records of all rooms.
     fn is_expendable(&self, _room: &[u8]) -> bool {
         false
     }

@@ -293,8 +293,9 @@ impl Store {
         self.0.queue.set_retention(Some(retention));
     }
 
-    /// Keeps the store within `max_bytes`, or within the size with which it was opened if that is smaller. The limit
-    /// lasts until the next call, or until the store is reopened after an error.
+    /// Keeps a store in memory, or one whose files lie in memory, within `max_bytes`, or within the size with which it
+    /// was opened if that is smaller. The limit lasts until the next call, or until the store is reopened after an
+    /// error.
     pub fn limit_to(&self, max_bytes: u64) {
         if let Some(session) = self.0.current.get() {
             session.disk().limit_to(max_bytes);
@@ -314,15 +315,11 @@ impl Store {
         self.inspect(Index::memory_bytes)
     }
 
-    /// Sets the bytes of memory that the index should stay within. The limit lasts until the next call, or until the
-    /// store is reopened after an error.
-    ///
-    /// Once the index exceeds half of `bytes`, each periodic sweep removes the records of
-    /// [expendable](Retention::is_expendable) rooms that are beyond their retention. No readable record is removed, so
-    /// the caller has to stop appending to stay within the limit.
-    pub fn limit_index_to(&self, bytes: u64) {
+    /// Makes each periodic sweep remove the unreadable records of the rooms that [`Retention::is_swept`] selects. This
+    /// lasts until the store is reopened after an error.
+    pub fn sweep_rooms(&self) {
         if let Some(session) = self.0.current.get() {
-            session.disk().limit_index_to(bytes);
+            session.disk().sweep_rooms();
         }
     }
 

@@ -1,7 +1,7 @@
 //! Applies the caller's retention of rooms to the index.
 //!
-//! Invariant: records beyond a room's limits are removed only when space or memory is short. Until then they cost
-//! nothing, and a limit that was lowered by mistake can be raised again.
+//! Invariant: records beyond a room's limits are removed only when space is short, unless `Retention::is_swept` selects
+//! the room. Until then, a limit that was lowered by mistake can be raised again.
 
 use std::{
     collections::HashSet,
@@ -92,25 +92,19 @@ impl Trimmer {
     }
 }
 
-/// Frees index memory by removing the records that are beyond their retention, in the rooms that
-/// `Retention::is_expendable` selects.
-pub(crate) fn shrink_index(disk: &Disk, retention: &dyn Retention, now_ms: u64) -> Result<(), Fault> {
-    struct OnlyExpendable<'a>(&'a dyn Retention);
+/// Removes the records that are beyond their retention, in the rooms that `Retention::is_swept` selects.
+pub(crate) fn sweep_rooms(disk: &Disk, retention: &dyn Retention, now_ms: u64) -> Result<(), Fault> {
+    struct OnlySwept<'a>(&'a dyn Retention);
 
-    impl Retention for OnlyExpendable<'_> {
+    impl Retention for OnlySwept<'_> {
         fn readable(&self, room: &[u8]) -> Vec<Window> {
-            if self.0.is_expendable(room) {
-                self.0.readable(room)
-            } else {
-                vec![Window::new(usize::MAX, Duration::MAX)]
-            }
+            if self.0.is_swept(room) { self.0.readable(room) } else { vec![Window::new(usize::MAX, Duration::MAX)] }
         }
     }
 
     let slots = disk.index()?.slots().len();
-    (0..slots).try_for_each(|slot| {
-        disk.index().map(|mut it| _ = it.remove_unreadable(slot, &OnlyExpendable(retention), now_ms))
-    })
+    (0..slots)
+        .try_for_each(|slot| disk.index().map(|mut it| _ = it.remove_unreadable(slot, &OnlySwept(retention), now_ms)))
 }
 
 /// The common size to which the largest of these rooms must be shortened to free `bytes` in total, but at least

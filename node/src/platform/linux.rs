@@ -100,6 +100,13 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     Some(StatM::from_file("/proc/self/statm").ok()?.resident.saturating_mul(procfs::page_size()))
 }
 
+/// Whether the files at `path` take memory, as on a tmpfs. False if `path` does not exist.
+pub(crate) fn is_in_memory(path: &Path) -> bool {
+    const TMPFS_MAGIC: i128 = 0x0102_1994;
+    const RAMFS_MAGIC: i128 = 0x8584_58f6;
+    rustix::fs::statfs(path).is_ok_and(|found| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&found.f_type.into()))
+}
+
 /// The physical memory of the machine, in bytes.
 pub(crate) fn total_memory() -> Option<u64> {
     Some(machine_memory()?.limit)

@@ -11,7 +11,7 @@ use std::{
         fd::{AsFd, OwnedFd},
         unix::net::{UnixListener, UnixStream},
     },
-    path::PathBuf,
+    path::{Path, PathBuf},
     thread,
     time::Duration,
 };
@@ -74,6 +74,10 @@ pub(crate) fn process_stats() -> ProcessStats {
 
 pub(crate) fn resident_bytes() -> Option<u64> {
     None
+}
+
+pub(crate) fn is_in_memory(_path: &Path) -> bool {
+    false
 }
 
 pub(crate) fn total_memory() -> Option<u64> {

@@ -157,12 +157,13 @@ macro_rules! checks {
                     stats.threads.is_some(),
                     system::resident_bytes().is_some(),
                     system::total_memory().is_some(),
+                    system::is_in_memory("/dev/shm".as_ref()),
                     system::kernel_setting("kernel.pid_max").is_some(),
                     system::boot_id().is_some(),
                     system::udp_drops(1).is_some(),
                     system::COUNTS_UDP_DROPS,
                 ];
-                assert_eq!(available, [$is_complete; 12]);
+                assert_eq!(available, [$is_complete; 13]);
                 assert_eq!(system::container_arguments(), None, "process 1 is not this test");
             }
         }

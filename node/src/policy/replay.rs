@@ -42,11 +42,14 @@ impl ReplayRooms {
         self.value_ttl.is_some() && self.selects(room)
     }
 
+    pub(super) fn is_excluded(&self, room: &str) -> bool {
+        is_in(&self.excluded, room)
+    }
+
     fn selects(&self, room: &str) -> bool {
-        let is_in = |patterns: &[Pattern]| !room.is_empty() && patterns.iter().any(|it| it.matches_shape(room));
         !room.starts_with(char::is_control)
-            && (self.patterns.is_empty() || is_in(&self.patterns))
-            && !is_in(&self.excluded)
+            && (self.patterns.is_empty() || is_in(&self.patterns, room))
+            && !self.is_excluded(room)
     }
 
     /// Raises a room's limits to what its replay needs.
@@ -61,4 +64,8 @@ impl ReplayRooms {
     pub(super) fn ttl(&self) -> Option<Duration> {
         self.needed.as_ref().map(|needed| needed.ttl).or(self.value_ttl)
     }
+}
+
+fn is_in(patterns: &[Pattern], room: &str) -> bool {
+    !room.is_empty() && patterns.iter().any(|pattern| pattern.matches_shape(room))
 }

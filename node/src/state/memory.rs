@@ -42,11 +42,12 @@ pub(crate) async fn watch(context: &NodeState) {
     if resident().is_none() && limit(&context.settings().config, None).is_some() {
         tracing::warn!("limits.memory_bytes has no effect: the memory use of this process cannot be read");
     }
-    let mut sampler = Sampler::default();
+    let mut sampler = Sampler { files_limit: files_limit(&context.settings().config), ..Sampler::default() };
     loop {
         sampler.read_limits(context, clock::now());
         next_tick(sampler.interval()).await;
         sampler.sample(context);
+        sweep_rooms(context);
     }
 }
 
@@ -61,6 +62,8 @@ struct Sampler {
     heap: Heap,
     /// The bytes that the store had evicted at the last sample.
     store_evicted: u64,
+    /// See [`files_limit`].
+    files_limit: Option<u64>,
 }
 
 /// The last measurement of the heap, in bytes.
@@ -124,7 +127,7 @@ impl Sampler {
         let Some(resident) = resident() else { return };
         let settings = context.settings();
         self.shared = if settings.config.limits.memory_bytes.is_none() { self.gauge.read() } else { None };
-        let held = held(context);
+        let held = self.held(context);
         let shortage = self.assess(context, resident, held);
         // The application's memory raises the level only if shedding can make a difference.
         let limit = match self.shared.filter(|_| settings.config.has_application() && shortage.holds_much) {
@@ -141,10 +144,32 @@ impl Sampler {
         }
     }
 
+    fn held(&self, context: &NodeState) -> Shares {
+        let shards = context.pressure.held_by_shards();
+        let values = context.workers.values();
+        let is_in_memory = has_store_in_memory(context);
+        let has_files_in_memory = self.files_limit.is_some();
+        let has_index = has_files_in_memory || (has_replay(context) && !is_in_memory);
+        let index = if has_index { context.store.index_bytes() } else { 0 };
+        let with_index = if is_in_memory || has_files_in_memory { context.store.held_bytes() } else { 0 };
+        Shares {
+            journal: context.workers.journal().bytes() as u64,
+            store: with_index.saturating_sub(index),
+            indexes: shards.indexes + values.seen().bytes() as u64 + index,
+            backlog: context.pressure.take_backlog_bytes() + values.pending_bytes() as u64,
+            ..shards
+        }
+    }
+
+    /// `held` without the store's files, which are no part of this process.
+    fn on_heap(&self, held: Shares) -> Shares {
+        if self.files_limit.is_some() { Shares { store: 0, ..held } } else { held }
+    }
+
     fn assess(&mut self, context: &NodeState, resident: u64, held: Shares) -> Shortage {
         let Some(SharedMemory { limit, available }) = self.shared else { return Shortage::default() };
         let is_ample = available > limit / 2 && held.retained() + held.backlog < available / 4;
-        self.heap.measure(resident, held, is_ample, clock::now());
+        self.heap.measure(resident, self.on_heap(held), is_ample, clock::now());
         let holding = Holding { resident, growth: self.heap.growth, http_connections: context.open_http_connections() };
         Shortage::assess(limit, available, holding)
     }
@@ -183,22 +208,14 @@ impl Sampler {
         evicted.of(Evicted::Journal).inc_by(journal.take_evicted_bytes());
         context.metrics.worker_journal_bytes.set(i64::try_from(journal.bytes()).unwrap_or(i64::MAX));
         let allocated = if self.shared.is_some() { self.heap.allocated } else { resident };
-        let may_exceed = allocated.saturating_sub(held.journal + held.store) > most.caches;
+        let may_exceed = allocated.saturating_sub(held.journal + self.on_heap(held).store) > most.caches;
         context.pressure.set_shares(may_exceed.then_some(most.caches), most.backlog);
         if has_replay(context) {
-            let is_on_disk = !has_store_in_memory(context);
-            let storing = if is_on_disk { self.storing(held, most) } else { Storing::All };
-            if !context.settings().config.replay.retain.is_empty() {
-                // A limit of 0 makes every sweep of the store drop the `replay.retain` events that newer ones have
-                // replaced, and any other replay events beyond their retention.
-                context.store.limit_index_to(0);
-            } else if is_on_disk {
-                context.store.limit_index_to(most.indexes);
-            }
+            let storing = if has_store_in_memory(context) { Storing::All } else { self.storing(held, most) };
             context.pressure.set_replay_shares(may_exceed.then_some(most.records), storing);
         }
-        if has_store_in_memory(context) {
-            context.store.limit_to(most.store);
+        if has_store_in_memory(context) || self.files_limit.is_some() {
+            context.store.limit_to(most.store.min(self.files_limit.unwrap_or(u64::MAX)));
             let total = context.store.evicted_bytes();
             let bytes = total.saturating_sub(std::mem::replace(&mut self.store_evicted, total));
             if bytes > 0 {
@@ -217,16 +234,12 @@ fn has_replay(context: &NodeState) -> bool {
     context.settings().config.replay.stores()
 }
 
-fn held(context: &NodeState) -> Shares {
-    let (shards, is_in_memory) = (context.pressure.held_by_shards(), has_store_in_memory(context));
-    let (values, has_index) = (context.workers.values(), has_replay(context) && !is_in_memory);
-    let seen = values.seen().bytes() as u64;
-    Shares {
-        journal: context.workers.journal().bytes() as u64,
-        store: if is_in_memory { context.store.held_bytes() } else { 0 },
-        indexes: shards.indexes + seen + if has_index { context.store.index_bytes() } else { 0 },
-        backlog: context.pressure.take_backlog_bytes() + values.pending_bytes() as u64,
-        ..shards
+/// Makes the store drop what exceeds the limits of the rooms with a history. That waits for a worker, because only its
+/// link tells how many events recovery needs.
+fn sweep_rooms(context: &NodeState) {
+    let config = &context.settings().config;
+    if config.has_history() && !config.has_tentative_store() && !context.workers.links().is_empty() {
+        context.store.sweep_rooms();
     }
 }
 
@@ -256,6 +269,12 @@ fn update_level(context: &NodeState, resident: u64, limit: Limit) {
 pub(crate) fn history_limit(config: &NodeConfig) -> u64 {
     let limit = limit(config, platform::resource_limits().memory_bytes);
     config.store.max_bytes.0.min(limit.map_or(u64::MAX, |limit| limit.bytes() / 4))
+}
+
+/// The most that the store's files may take if they lie in memory, as on a tmpfs. `None` for other stores.
+fn files_limit(config: &NodeConfig) -> Option<u64> {
+    let is_in_memory = config.store.kind == StoreKind::Sled && platform::is_in_memory(&config.store.dir);
+    is_in_memory.then(|| history_limit(config))
 }
 
 /// The memory limit of the process: `limits.memory_bytes` if it is set, where 0 means no limit, or else the cgroup's.

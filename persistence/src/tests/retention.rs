@@ -22,6 +22,10 @@ impl Retention for Rules {
         vec![(1, secret(0).room, secret(4).time_ms)]
     }
 
+    fn is_swept(&self, room: &[u8]) -> bool {
+        self.is_expendable(room)
+    }
+
     fn is_expendable(&self, room: &[u8]) -> bool {
         room.starts_with(b"board")
     }
@@ -124,7 +128,7 @@ fn a_store_in_memory_counts_the_keys_of_its_rooms() {
 }
 
 #[test]
-fn a_large_index_on_disk_loses_only_the_unreadable_records_of_expendable_rooms() {
+fn a_sweep_removes_only_the_unreadable_records_of_the_selected_rooms() {
     let rig = sweeping();
     let store = rig.open_on(EARLY).store;
     store.set_retention(Arc::new(Rules));
@@ -132,7 +136,7 @@ fn a_large_index_on_disk_loses_only_the_unreadable_records_of_expendable_rooms()
     store.append(records.collect()).unwrap();
     assert!(confirm(&store) && store.indexes(1, b"board") && !store.indexes(1, b"unknown"));
     assert!(store.index_bytes() >= 1_000 * 16);
-    store.limit_index_to(1);
+    store.sweep_rooms();
     until(|| count(&store, "board") == 300);
     assert_eq!((count(&store, "other"), store.index_bytes() / 1_000), (500, 12));
 }

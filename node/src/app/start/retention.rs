@@ -44,6 +44,14 @@ impl Retention for StoreRetention {
         }
     }
 
+    fn is_swept(&self, room: &[u8]) -> bool {
+        let StoreRetention::Running(live, _) = self else { return false };
+        RoomKey::from_bytes(Bytes::copy_from_slice(room)).is_some_and(|room| {
+            let policy = &live.load().policy;
+            policy.is_replay_room(&room) || policy.is_history_room(room.room())
+        })
+    }
+
     fn is_expendable(&self, room: &[u8]) -> bool {
         RoomKey::from_bytes(Bytes::copy_from_slice(room)).is_some_and(|room| match self {
             StoreRetention::Starting(policy, _) => policy.is_replay_room(&room),
