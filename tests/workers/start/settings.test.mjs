@@ -42,6 +42,15 @@ describe("settings", { concurrency: 2 }, () => {
     assert.doesNotMatch(app.output, /hunter2/);
   });
 
+  test("a secret in .env without a cluster neither fails the start nor gets a warning", async (t) => {
+    const app = await Application.create(t);
+    app.write(".env", "STARLING_SECRET=hunter2\n");
+    edit(app, SERVER);
+    await app.start(["node", "--env-file=.env", "server.js"]).serving();
+    assert.equal(await greeting(app), "page as a worker");
+    assert.doesNotMatch(app.output, /STARLING_SECRET/);
+  });
+
   test("an unused .env file is ignored, and a Starling variable that a new version sets fails a reload but not a restart", async (t) => {
     const app = await Application.create(t);
     app.write(".env", "STARLING_CLUSTER=chat.internal\n");

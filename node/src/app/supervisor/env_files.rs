@@ -21,6 +21,7 @@ use crate::{
 };
 
 const CUSTOMARY_FILE: &str = ".env";
+const CLUSTER_VARIABLES: [&str; 2] = ["STARLING_CLUSTER", "STARLING_CLUSTER__SEEDS"];
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Programs that read `--env-file` only after Python has started, so that a `PYTHONPATH` in that file never has an
 /// effect.
@@ -37,7 +38,7 @@ impl EnvFiles {
     /// Warns if `.env` has settings that the node lacks. It only warns, because the file may be stale or belong to
     /// another program.
     pub(super) fn warn_if_unread(&self, node: &NodeState, environment: &Environment) {
-        let mut names = names_in(&read(&environment.folders().running.join(CUSTOMARY_FILE)));
+        let mut names = Vec::from_iter(names_in(&read(&environment.folders().running.join(CUSTOMARY_FILE))));
         names.retain(|name| environment.variable(name).is_none());
         let unread = lacking(&node.settings().config, &names);
         let previous = std::mem::replace(&mut *self.0.lock(), unread.clone());
@@ -58,15 +59,17 @@ pub(super) fn check_loaded(node: &NodeState, members: &Members, names: &[String]
     objections::raise(node, members, &reason)
 }
 
-/// Lists, as text, the variables among `names` that are Starling settings but are not set for the node.
-fn lacking<'a>(config: &NodeConfig, names: impl IntoIterator<Item = &'a String>) -> String {
+/// Lists, as text, the variables among `names` that are Starling settings but are not set for the node. A secret counts
+/// only beside the name of a cluster, because a single instance has no use for it.
+fn lacking(config: &NodeConfig, names: &[String]) -> String {
+    let names_cluster = names.iter().any(|name| CLUSTER_VARIABLES.contains(&name.as_str()));
     let lacked = |name: &String| match name.as_str() {
         _ if config.check_run().is_some() && CheckRun::ignores_variable(name) => None,
         "STARLING_CLUSTER" => (!config.has_mesh()).then(|| name.clone()),
-        _ if SECRET_VARIABLES.contains(&name.as_str()) => (!config.has_mesh()).then(|| name.clone()),
+        _ if SECRET_VARIABLES.contains(&name.as_str()) => (names_cluster && !config.has_mesh()).then(|| name.clone()),
         _ => variable_meant_by(name).filter(|meant| config.sources.environment.iter().all(|(set, _)| set != meant)),
     };
-    names.into_iter().filter_map(lacked).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
+    names.iter().filter_map(lacked).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
 }
 
 /// Fails if one of these command lines runs `uv` with an environment file whose `PYTHONPATH` Starling would override.
