@@ -137,10 +137,11 @@ macro_rules! checks {
                     system::ignores_hangup().is_some(),
                     system::user_of(pid) == Some(rustix::process::geteuid().as_raw()),
                     system::program_of(pid).is_some(),
+                    system::anonymous_bytes(pid).is_some_and(|bytes| bytes > 0),
                     system::parent_of(pid) == Some(std::os::unix::process::parent_id()),
                     system::arguments_of(pid) == std::env::args().collect::<Vec<_>>(),
                 ];
-                assert_eq!(found, [$is_complete; 10]);
+                assert_eq!(found, [$is_complete; 11]);
                 assert!(!files.contains(&OpenFile::Locked(shared.path().canonicalize().unwrap())));
                 assert!(!system::ended_children().contains(&pid));
             }
@@ -157,13 +158,14 @@ macro_rules! checks {
                     stats.threads.is_some(),
                     system::resident_bytes().is_some(),
                     system::total_memory().is_some(),
+                    system::free_swap().is_some(),
                     system::is_in_memory("/dev/shm".as_ref()),
                     system::kernel_setting("kernel.pid_max").is_some(),
                     system::boot_id().is_some(),
                     system::udp_drops(1).is_some(),
                     system::COUNTS_UDP_DROPS,
                 ];
-                assert_eq!(available, [$is_complete; 13]);
+                assert_eq!(available, [$is_complete; 14]);
                 assert_eq!(system::container_arguments(), None, "process 1 is not this test");
             }
         }
