@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
+import { programOf } from "../../support/service/release.mjs";
 import { Page, range, RETAIN, score, serviceOf, text, valuesOf } from "./pages.mjs";
 
 /** @typedef {import("../../support/service/instance.mjs").Instance} Instance */
@@ -102,4 +103,16 @@ test("a disk that has run alone without --retain ends no value of the cluster th
   await service.healthy();
   assert.match(back.program.output, /the earlier values of "score" are dropped/);
   assert.deepEqual([await valuesOf(staying, "final"), await valuesOf(back, "final")], [["1:0"], ["1:0"]]);
+});
+
+test("instances that are all stopping refuse an erasure", async (t) => {
+  const service = serviceOf("node", { env: { STARLING_DRAIN__DELAY: "60s" } }, { test: t });
+  const [first, second] = await service.addMany(2);
+  await service.healthy();
+  await (await Page.open(first, [["join", ROOMS[0]]])).shown(ROOMS[0]);
+  for (const { program } of [first, second]) void program.stop();
+  await first.status(({ cluster }) => cluster.members.every((/** @type {{ state: string }} */ { state }) => state === "draining"));
+  const erasure = service.launch(first.machine, [programOf(first.release), "history", "erase", ROOMS[0]], { cwd: first.release.cwd });
+  await erasure.printed(/all instances are shutting down/);
+  await Promise.all([first, second].map((instance) => service.kill(instance)));
 });
