@@ -29,7 +29,7 @@ const MODES = {
 const STAGES = Object.keys(MODES);
 const ROUTE = STAGES.flatMap((stage, index) => (index === 0 ? [stage] : [stage, STAGES[index - 1], stage]));
 /** As on a hosting platform, the cluster's name also lists the stock servers. */
-const RELEASE = { cwd: fileURLToPath(new URL(".", import.meta.url)), env: { HANDLES_SIGTERM: "1" }, readyPath: "/", listed: true };
+const RELEASE = { cwd: fileURLToPath(new URL(".", import.meta.url)), env: { ON_SIGTERM: "close" }, readyPath: "/", listed: true };
 /** A client emits once in so many intervals, and the pages and each job once in every one. */
 const CLIENT_INTERVALS = 10;
 

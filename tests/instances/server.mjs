@@ -1,13 +1,16 @@
 // An ordinary Socket.IO application with no line for Starling. tests/support/load has its users, and server.py is its
-// twin. VERSION is a number, or the name of a defect. With REDIS_URL it has the Redis adapter.
+// twin. VERSION is a number, or the name of a defect. With REDIS_URL it has the Redis adapter. ON_SIGTERM is
+// `close` or `exit` if it has a signal handler.
 
 import { createServer } from "node:http";
 import { hostname } from "node:os";
 import { Server } from "socket.io";
 
-const { VERSION = "1", REDIS_URL, HANDLES_SIGTERM } = process.env;
+const { VERSION = "1", REDIS_URL, ON_SIGTERM } = process.env;
 /** Long enough for requests to be open whenever a process stops. */
 const PAGE_MS = 100;
+/** Long enough for events to arrive while a process saves its state synchronously. */
+const SAVE_MS = 300;
 
 if (VERSION === "crashing") throw new Error("this version crashes");
 
@@ -37,7 +40,14 @@ io.on("connection", (socket) => {
   });
 });
 
-if (HANDLES_SIGTERM) process.once("SIGTERM", () => io.close(() => setTimeout(process.exit, PAGE_MS)));
+if (ON_SIGTERM) {
+  process.once("SIGTERM", () => {
+    console.log(`stopping with ${io.sockets.sockets.size} sockets`);
+    if (ON_SIGTERM === "close") return void io.close(() => setTimeout(process.exit, PAGE_MS));
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SAVE_MS);
+    process.exit();
+  });
+}
 
 console.log(`application started at ${Date.now()}`);
 if (VERSION === "hanging") setInterval(() => {}, 1000);

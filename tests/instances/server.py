@@ -3,8 +3,10 @@
 import asyncio
 import os
 import socket
+import sys
 import time
 from collections.abc import Awaitable, Callable
+from types import FrameType
 from typing import Any
 
 import socketio
@@ -12,8 +14,11 @@ import uvicorn
 
 VERSION = os.environ.get("VERSION", "1")
 REDIS_URL = os.environ.get("REDIS_URL")
+ON_SIGTERM = os.environ.get("ON_SIGTERM")
 # Long enough for requests to be open whenever a process stops.
 PAGE_SECONDS = 0.1
+# Long enough for events to arrive while a process saves its state synchronously.
+SAVE_SECONDS = 0.3
 
 manager = socketio.AsyncRedisManager(REDIS_URL) if REDIS_URL else None
 sio = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
@@ -45,5 +50,15 @@ async def pages(scope: dict[str, Any], receive: object, send: Callable[[dict[str
     await send({"type": "http.response.body", "body": VERSION.encode()})
 
 
+class ServerWithHandler(uvicorn.Server):
+    def handle_exit(self, sig: int, frame: FrameType | None) -> None:
+        os.write(1, f"stopping with {len(sio.eio.sockets)} sockets\n".encode())
+        if ON_SIGTERM == "exit":
+            time.sleep(SAVE_SECONDS)
+            sys.exit()
+        super().handle_exit(sig, frame)
+
+
 print(f"application started at {time.time() * 1000:.0f}", flush=True)
-uvicorn.run(socketio.ASGIApp(sio, pages), host="0.0.0.0", port=8080, lifespan="off", log_level="warning")
+config = uvicorn.Config(socketio.ASGIApp(sio, pages), host="0.0.0.0", port=8080, lifespan="off", log_level="warning")
+(ServerWithHandler if ON_SIGTERM else uvicorn.Server)(config).run()

@@ -3,7 +3,8 @@
 //! The steps are:
 //! 1. Fail readiness and announce the drain to the cluster.
 //! 2. Wait for `drain.delay`, then refuse new sessions.
-//! 3. Close the connections, spread over `drain.window`, or over less time if they are few.
+//! 3. Under `starling start`, let an application that stops itself do that. Then close the remaining connections, spread
+//!    over `drain.window`, or over less time if they are few.
 //! 4. Finish the requests that are being forwarded to the upstream or to other nodes.
 //! 5. Wait for the slot handover.
 //!
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     handover::{self, HandoverWait, has_successors},
-    last_pages,
+    last_pages, last_statuses,
     supervisor::Supervisor,
 };
 use crate::{
@@ -109,14 +110,25 @@ async fn close_with_application(context: &Arc<Context>, application: &Supervisor
     };
     tokio::join!(sessions_ended.run_until_cancelled(last_poll), async {
         let reuse_ends = Instant::now() + LAST_REUSE_MAX;
-        application.stop_if_plain(context).await;
+        let last_reuse = async || {
+            while has_successors(context) && context.open_http_connections() > 0 && Instant::now() < reuse_ends {
+                sleep(STEP).await;
+            }
+        };
+        // The application must outlive its clients if it is to get their `offline` events.
+        if application.is_plain(context) || (application.stops_itself(context) && !last_statuses::are_due(context)) {
+            last_reuse().await;
+            tokio::select! {
+                biased;
+                () = application.begin_stop(context) => {}
+                () = context.shutdown.reaches(Urgency::AtOnce) => {}
+            }
+        }
         tokio::select! {
             () = close_connections(context) => {}
             () = only_leftovers => {}
         }
-        while has_successors(context) && context.open_http_connections() > 0 && Instant::now() < reuse_ends {
-            sleep(STEP).await;
-        }
+        last_reuse().await;
         end_requests(context).await;
         sessions_ended.cancel();
     });

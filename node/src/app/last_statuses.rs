@@ -24,11 +24,16 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 const TOTAL_MAX: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(50);
 
-/// Waits until the application has handled the events.
-pub(super) async fn send(context: &Context) {
+/// Whether the application must get the events from this node before it stops.
+pub(super) fn are_due(context: &Context) -> bool {
     let has_disk =
         context.settings().config.store.kind == StoreKind::Sled && !context.settings().config.stops_quickly();
-    if has_disk || has_successors(context) || !context.workers.uses_presence() {
+    !has_disk && !has_successors(context) && context.workers.uses_presence()
+}
+
+/// Waits until the application has handled the events.
+pub(super) async fn send(context: &Context) {
+    if !are_due(context) {
         return;
     }
     let start = Instant::now();

@@ -31,7 +31,7 @@
 //!
 //! Invariants:
 //! - The application starts after the node serves, and stops before the node's links end. The node's clients have left
-//!   before it stops, unless it is a single process that gets its stop signal with its clients still connected.
+//!   before it stops, unless it is plain or handles its stop signal itself.
 //! - No process of the application outlives this one.
 
 mod adapter;
@@ -88,6 +88,7 @@ pub(super) use self::storage::check_client_port;
 use self::{
     control::Control, environment::Environment, execution::Launcher, lingering::Predecessors,
     listener_transfer::ListenerTransfer, runner::Runner, signals::Signals, stragglers::Stragglers, vitals::Troubles,
+    workers::Workers,
 };
 pub(crate) use self::{directory::release_links, ending::ApplicationExit, signals::pass_on_hangup};
 use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
@@ -96,6 +97,7 @@ use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
 #[derive(Default)]
 struct Shared {
     control: OnceLock<Control>,
+    signals: Signals,
     stop: CancellationToken,
     ended: CancellationToken,
 }
@@ -126,12 +128,26 @@ impl Supervisor {
         Supervisor { task, shared }
     }
 
-    /// Begins to stop a process that gets its signal before its clients leave, and waits until they have left.
-    pub(crate) async fn stop_if_plain(&self, context: &Context) {
-        if workers::runs_alone(context) && self.shared.control.get().is_some_and(Control::has_plain_execution) {
-            self.shared.stop.cancel();
-            self.shared.ended.run_until_cancelled(workers::until(|| context.open_connections() == 0)).await;
-        }
+    /// Whether the application is one process that uses nothing of Starling.
+    pub(crate) fn is_plain(&self, context: &Context) -> bool {
+        self.executions(context).iter().any(Workers::is_plain)
+    }
+
+    /// Whether a process keeps its clients until its own handler has received the stop signal.
+    pub(crate) fn stops_itself(&self, context: &Context) -> bool {
+        self.executions(context).iter().any(|workers| workers.stops_itself(self.shared.signals.for_application()))
+    }
+
+    /// Begins to stop the processes, and waits until they have no clients.
+    pub(crate) async fn begin_stop(&self, context: &Context) {
+        self.shared.stop.cancel();
+        let have_left = workers::until(|| !self.executions(context).iter().any(Workers::has_clients));
+        self.shared.ended.run_until_cancelled(have_left).await;
+    }
+
+    fn executions<'a>(&self, context: &'a Context) -> Vec<Workers<'a>> {
+        let running = self.shared.control.get().map(Control::running).unwrap_or_default();
+        running.into_iter().map(|members| Workers::new(context, members)).collect()
     }
 
     /// Stops the processes gracefully.
@@ -149,9 +165,9 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
     ports::reserve_named(context);
     let transfer = ListenerTransfer::bind();
     let environment = Environment::new(launch, transfer.as_ref().map(ListenerTransfer::name))?;
-    let (signals, control) = (Signals::default(), Control::bind(context.clone()).await?);
+    let control = Control::bind(context.clone()).await?;
     let control = shared.control.get_or_init(|| control);
-    let launcher = Launcher::new(context, &environment, control, &signals)?;
+    let launcher = Launcher::new(context, &environment, control, &shared.signals)?;
     let (stragglers, run_stragglers) = Stragglers::new();
     let (predecessors, run_predecessors) = Predecessors::new(context, control);
     let (mut senders, mut runners) = (Vec::new(), Vec::new());
@@ -169,7 +185,7 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
     // Returning drops every process group, which kills it.
     tokio::select! {
         results = join_all(runners) => results.into_iter().collect(),
-        result = signals.until_repeated(context) => {
+        result = shared.signals.until_repeated(context) => {
             tracing::warn!("killing the application");
             Ok(result?)
         }

@@ -53,11 +53,12 @@ describe("HTTP requests during a stop", { concurrency: 3 }, () => {
       await app.start(words, { ...variables(app), PYTHONPATH }).serving();
       const client = app.client();
       await app.until(() => client.connected);
-      const [results, isOver] = [new Set(), () => app.log.includes("signal") && !client.connected];
+      const results = new Set();
       app.child.kill("SIGTERM");
-      await app.until(async () => results.add(await page(app.port)) && isOver());
+      await app.until(async () => results.add(await page(app.port)) && app.log.includes("signal"));
       for (let count = 0; count < 20; count++) results.add(await page(app.port));
       assert.deepEqual([...results], ["page"]);
+      if (words.includes("node")) assert.ok(client.connected);
       app.write("close", "");
       await app.until(async () => app.log.includes("closed") && (await page(app.port)) === "ECONNREFUSED");
       assert.equal(app.child.exitCode, null);

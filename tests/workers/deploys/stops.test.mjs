@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { connect } from "node:net";
 import { describe, test } from "node:test";
-import { Application, server } from "../start/harness.mjs";
+import { Application, inPackage, server } from "../start/harness.mjs";
+import { clusterOf } from "../start/service.mjs";
 
 const isRefused = (port) =>
   new Promise((resolve) => {
@@ -32,7 +33,126 @@ async function withEndlessResponses(t, signal) {
   return { app, streamed: () => String(Buffer.concat(chunks)), broken };
 }
 
+/** Some seconds after its signal, it notifies each client, and disconnects it after its reply. */
+const PACED = `
+  process.on("SIGTERM", async () => {
+    await new Promise((resolve) => setTimeout(resolve, 2500));
+    for (const socket of [...io.sockets.sockets.values()]) {
+      log(await socket.emitWithAck("closing"));
+      socket.disconnect();
+    }
+    setTimeout(process.exit, 100);
+  });`;
+
+const PACED_PYTHON = `
+import asyncio, os, signal, socketio
+from aiohttp import web
+
+sio, app, stop = socketio.AsyncServer(), web.Application(), asyncio.Event()
+sio.attach(app)
+sio.on("connect", lambda *_: True)
+
+async def main():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    await (runner := web.AppRunner(app)).setup()
+    await web.TCPSite(runner, "127.0.0.1", int(os.environ["PORT"])).start()
+    await stop.wait()
+    await asyncio.sleep(2.5)
+    for sid, _ in [*sio.manager.get_participants("/", None)]:
+        print(">", await sio.call("closing", to=sid), flush=True)
+        await sio.disconnect(sid)
+
+asyncio.run(main())`;
+
+/** Its signal handler blocks until the client has sent an event, and then ends the process. */
+const EXITING = server(`
+  io.on("connection", (socket) => socket.on("draft", (bytes) => log(bytes)));
+  process.once("SIGTERM", () => {
+    log("signal");
+    while (!fs.existsSync("sent"));
+    process.kill(process.pid, "SIGTERM");
+  });`);
+
+const EXITING_PYTHON = `
+from gevent import monkey
+monkey.patch_all()
+import os, signal, sys, flask, flask_socketio
+
+def stop(*_):
+    print("> signal", flush=True)
+    while not os.path.exists("sent"):
+        pass
+    sys.exit()
+
+app = flask.Flask(__name__)
+sio = flask_socketio.SocketIO(app, async_mode="gevent")
+sio.on_event("draft", lambda data: print(">", data.decode(), flush=True))
+signal.signal(signal.SIGTERM, stop)
+sio.run(app, "127.0.0.1", int(os.environ["PORT"]))`;
+
+const NODE = ["node", "server.js"];
+const PYTHON = [process.env.WORKER_PYTHON, "server.py"];
+const PYTHONPATH = [inPackage("../python/src"), inPackage("../python")].join(":");
+
 describe("stopping under starling start", { concurrency: 3 }, () => {
+  for (const [name, words, source, variables] of [
+    ["after useStarling", NODE, `void require("starling-worker").useStarling(io);`, () => ({})],
+    ["beside another process", ["--workers", "2", "--adapter", "replace", ...NODE], "", () => ({})],
+    ["in a cluster", NODE, "", clusterOf],
+    ["of Python in a cluster", PYTHON, "", clusterOf],
+  ]) {
+    test(`a signal handler ${name} closes its clients at its own pace, and they reconnect`, async (t) => {
+      const app = await Application.create(t);
+      app.write("server.js", server(source + PACED));
+      app.write("server.py", PACED_PYTHON);
+      await app.start(words, { ...variables(app), PYTHONPATH }).serving();
+      const client = app.client().on("closing", (reply) => reply("saved"));
+      for (const [round, stop] of [() => app.deploy("restart"), () => app.stop()].entries()) {
+        await app.until(() => client.connected);
+        await stop();
+        await app.until(() => client.seen.disconnect.length > round);
+      }
+      assert.deepEqual([app.log, client.active], [["saved", "saved"], true]);
+    });
+  }
+
+  for (const [name, flags, variables, source] of [
+    ["with route_by", [], { STARLING_WORKERS__ROUTE_BY: "query:game" }, ""],
+    ["with --resume", ["--resume"], {}, ""],
+    ["if only signal-exit listens", [], {}, `globalThis[Symbol.for("signal-exit emitter")] = { count: 1 };`],
+  ]) {
+    test(`the clients of a cluster's instance leave before the signal ${name}`, async (t) => {
+      const app = await Application.create(t);
+      app.write("server.js", server(`${source}
+        io.on("connection", (socket) => socket.on("disconnect", () => log("left")));
+        process.on("SIGTERM", () => process.exit(log("signal")));`));
+      await app.start([...flags, ...NODE], { ...clusterOf(app), ...variables }).serving();
+      const client = app.client({ query: { game: "chess" } });
+      await app.until(() => client.connected);
+      await app.stop();
+      assert.deepEqual(app.log, ["left", "signal"]);
+    });
+  }
+
+  for (const [name, words] of [["Node.js", NODE], ["Python", PYTHON]]) {
+    test(`with --recover the successor handles an event that an exiting ${name} process has left`, async (t) => {
+      const app = await Application.create(t);
+      app.write("server.js", EXITING);
+      app.write("server.py", EXITING_PYTHON);
+      await app.start(["--recover", ...words], { PYTHONPATH }).serving();
+      const client = app.client();
+      await app.until(() => client.connected && client.io.engine.transport.name === "websocket");
+      const restarted = app.deploy("restart");
+      await app.until(() => app.log.includes("signal"));
+      client.emit("draft", Buffer.from("last"));
+      await app.until(() => client.io.engine.writeBuffer.length === 0);
+      app.write("sent", "");
+      await restarted;
+      await app.until(() => app.log.length > 1);
+      assert.deepEqual([app.log, client.recovered], [["signal", "last"], true]);
+    });
+  }
+
   test("a plain process finishes its handlers, gets its signal with its sockets, and loses them when its server closes", async (t) => {
     const app = await Application.create(t);
     app.write("server.js", server(`
@@ -80,7 +200,7 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     const app = await Application.create(t);
     app.write("server.js", server(`
       setInterval(() => io.emit("said", process.pid), 20);
-      process.on("SIGTERM", () => setInterval(() => {
+      process.on("SIGTERM", () => http.close() && setInterval(() => {
         if (!fs.existsSync("moved")) return;
         io.emit("said", process.pid);
         io.disconnectSockets();
@@ -100,9 +220,9 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     const visitors = new AbortController();
     const { app, streamed, broken } = await withEndlessResponses(t, visitors.signal);
     const stopped = app.stop();
-    await app.until(() => app.log.includes("signal") && streamed() === "first last");
+    await app.until(() => app.log.includes("left") && streamed() === "first last");
     await app.until(() => isRefused(app.port));
-    assert.deepEqual(app.log, ["polled", "left", "signal"]);
+    assert.deepEqual(app.log, ["polled", "signal", "left"]);
     visitors.abort();
     await Promise.all([stopped, broken]);
     assert.equal(app.log.at(-1), "saved");
@@ -111,7 +231,7 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
   test("a restart keeps relaying a stream after the signal, and then closes the requests that delay the server's exit", async (t) => {
     const { app, streamed, broken } = await withEndlessResponses(t);
     await Promise.all([app.deploy("restart"), broken]);
-    assert.deepEqual([streamed(), app.log], ["first last", ["polled", "left", "signal", "saved"]]);
+    assert.deepEqual([streamed(), app.log], ["first last", ["polled", "signal", "left", "saved"]]);
   });
 
   test("the probes show a hang and a crash loop, and a reload does not wait for a hung process", async (t) => {

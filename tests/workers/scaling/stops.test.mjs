@@ -10,11 +10,11 @@ import { startReplicas, User, Users } from "./replicas.mjs";
 
 await isolate();
 
-for (const [language, FAREWELL] of [["node", "all"], ["node", "each"], ["python", "each"]]) {
-  test(`${language}: a stopping replica that disconnects ${FAREWELL} of its sockets leaves the others' users alone`, async (t) => {
+for (const [language, FAREWELL, mode] of [["node", "all", "mesh"], ["node", "each", "mesh"], ["node", "each", "cluster"], ["python", "each", "mesh"]]) {
+  test(`${language}, ${mode}: a stopping replica that disconnects ${FAREWELL} of its sockets leaves the others' users alone`, async (t) => {
     // Route each user to one replica. Otherwise the stopping replica may be relaying the connection of the other
     // replica's user, who would then be disconnected by the stop itself.
-    const service = await startReplicas(language, 2, { test: t, balancing: { routing: "user" }, env: { FAREWELL, STARLING_DRAIN__WINDOW: "100ms" } });
+    const service = await startReplicas(language, 2, { test: t, mode, balancing: { routing: "user" }, env: { FAREWELL, STARLING_DRAIN__WINDOW: "100ms" } });
     const [staying, leaving] = service.instances;
     const [users, banned] = [new Users(service), new User(staying.url, { auth: { isBanned: true } })];
     service.defer(() => banned.socket.close());

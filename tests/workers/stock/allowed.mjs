@@ -27,6 +27,12 @@ export const ALLOWED = [
   { name: "`reload` without a signal handler", shownBy: "reload with no handler", path: /^reload with no handler\.journal\.disconnect of/, holds: added },
   { name: "`reload` and saved state", shownBy: "reload with a goodbye", path: /^reload with .*\.journal\.loaded$/, holds: (_, ours) => String(ours) === "false,false" },
   {
+    name: "A disconnect after the stop signal",
+    shownBy: "restart with disconnected sockets",
+    path: / with disconnected sockets\.reason$/,
+    holds: (stock, ours) => stock === "io server disconnect" && ours === "transport close",
+  },
+  {
     name: "Context of WebSocket compression",
     shownBy: "cookie and compression",
     path: /\.upgrade\.headers\.sec-websocket-extensions$/,

@@ -34,6 +34,7 @@ import { Profiler } from "./profile.js";
 import { serveReadiness } from "./readiness.js";
 import { Scopes } from "./scopes.js";
 import { Endings } from "./session/ending.js";
+import { Exit } from "./session/exit.js";
 import { Keys } from "./session/keys.js";
 import { Releaser } from "./session/release.js";
 import { Sessions } from "./session/sessions.js";
@@ -224,6 +225,11 @@ export class Worker implements Starling {
     await this.#closer.settle();
     this.#sessions.saver.saveAll();
     await this.flush();
+  }
+
+  /** Blocks until the nodes have closed the connections, and stores their sessions with the unhandled events. */
+  storeSessionsAtExit(): void {
+    new Exit(this.#cluster.links, this.#engine, this.#sessions, this.#report).run();
   }
 
   /** Sets whether the node is closing this worker's connections, although the worker has not begun to close. */

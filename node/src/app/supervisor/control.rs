@@ -31,7 +31,7 @@ use super::{
     adapter,
     adoption::{ServerOptions, adopt},
     claims, env_files, facts,
-    members::{Kind, Members, Requests},
+    members::{Handlers, Kind, Members, Requests},
     objections, own_processes,
     ports::{self, Ports},
     site::{self, Action, Site},
@@ -128,10 +128,6 @@ impl Control {
 
     fn note_listener(&self, namespace: Option<&'static str>) {
         *self.connection_listener.lock() = namespace;
-    }
-
-    pub(super) fn has_plain_execution(&self) -> bool {
-        self.running().iter().any(|members| members.is_plain())
     }
 
     /// Makes the node use the options and the certificate of the newest worker that takes clients.
@@ -366,6 +362,9 @@ impl Control {
                     Some(b"listener none") => self.note_listener(None),
                     Some(line) if let Some([messages]) = numbers_after("received", line) => {
                         self.context.application.sharing().note_received(messages, clock::now());
+                    }
+                    Some(line) if let Some(flags) = numbers_after("handles", line) => {
+                        members.update(&id, |member| member.handlers = Handlers::from_flags(flags));
                     }
                     Some(line) if let Some([clients, keys]) = numbers_after("lingering", line) => {
                         members.update(&id, |member| member.load = Some(Load { clients, keys }));

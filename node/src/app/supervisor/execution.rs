@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - An execution gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
-//! - A plain process then still has its clients, as on a stock server. The clients of any other have left.
+//! - A plain process, and one that handles the signal itself, then still has its clients, as on a stock server. The
+//!   clients of any other have left.
 
 use std::{future::pending, io, time::Duration};
 
@@ -43,8 +44,10 @@ const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
 /// In a deploy, how long a process's HTTP responses may continue after its stop signal. Without a limit, a server that
 /// waits for an endless response would never exit.
 const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
-/// How long a plain single server keeps its clients after its stop signal, and how long a hung process delays a reload.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// How long a hung process delays a reload.
+const HUNG_TIMEOUT: Duration = Duration::from_secs(2);
+/// The end of a process's time after its signal, in which its remaining clients are drained and the node can stop.
+const LAST_DRAIN: Duration = Duration::from_secs(15);
 /// How long the application's processes may take to exit after their stop signal, in a deploy and in a shutdown. The
 /// shutdown's limit is long, because a service manager applies its own.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,6 +87,16 @@ impl Occasion {
             Occasion::Reload | Occasion::Restart | Occasion::Discard => (RESPONSES_AFTER_SIGNAL, DEPLOY_TIMEOUT),
         };
         (responses.max(config.drain.grace), exit - responses)
+    }
+
+    /// How long a process may keep its clients after its signal.
+    fn clients_limit(self, config: &NodeConfig) -> Duration {
+        let limit = match self {
+            Occasion::Shutdown if config.drain.grace.is_zero() => SHUTDOWN_TIMEOUT,
+            Occasion::Shutdown => config.drain.grace.saturating_sub(config.drain.delay),
+            Occasion::Reload | Occasion::Restart | Occasion::Discard => DEPLOY_TIMEOUT,
+        };
+        limit.saturating_sub(LAST_DRAIN)
     }
 
     fn responses(self) -> Duration {
@@ -235,12 +248,13 @@ impl<'a> Execution<'a> {
 
     /// The first part of a stop, after which the execution can still go on. Returns whether the signal is due.
     pub(super) async fn settle(&self, occasion: Occasion) -> bool {
-        if !self.workers.is_plain() {
+        let stops_itself = self.workers.stops_itself(self.signals.for_application());
+        if !stops_itself && !self.workers.is_plain() {
             return false;
         }
         // In a shutdown no other process could serve a request.
         self.workers.pause(occasion != Occasion::Shutdown);
-        let needs_handler = matches!(occasion, Occasion::Reload | Occasion::Discard);
+        let needs_handler = !stops_itself && matches!(occasion, Occasion::Reload | Occasion::Discard);
         timeout(DRAIN_TIMEOUT, self.workers.settle(occasion.responses(), needs_handler)).await.unwrap_or(true)
     }
 
@@ -256,13 +270,19 @@ impl<'a> Execution<'a> {
         // In any other stop, a process that is merely busy must still get to save its state.
         let was_hung = occasion == Occasion::Reload && !is_settled && workers.is_hung();
         let hung = async {
-            sleep(FAREWELL).await;
-            if is_settled {
-                workers.members().drain(Drain { window: Duration::ZERO, responses: Duration::ZERO });
-            }
+            sleep(HUNG_TIMEOUT).await;
             if !(was_hung && workers.is_hung()) || has_replied() {
                 pending::<()>().await;
             }
+        };
+        let clients_limit = occasion.clients_limit(&self.node.settings().config);
+        let last_clients = async {
+            sleep(clients_limit).await;
+            if is_settled && workers.has_clients() {
+                tracing::warn!(pid, "the application still has clients long after its signal; closing them");
+                workers.members().drain(Drain { window: Duration::ZERO, responses: Duration::ZERO });
+            }
+            pending::<!>().await
         };
         let overdue = async {
             sleep(for_responses).await;
@@ -272,6 +292,7 @@ impl<'a> Execution<'a> {
         tokio::select! {
             biased;
             () = self.terminate() => {}
+            never = last_clients => match never {},
             () = hung => tracing::warn!(pid, "the application does not respond; killing it"),
             () = overdue => tracing::warn!(pid, "the application did not exit after its signal; killing it"),
         }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rustix::process::Signal;
 use tokio::sync::watch;
 
 use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
@@ -28,6 +29,7 @@ pub(super) struct Member {
     pub(super) options: ServerOptions,
     pub(super) adapter: Option<AdapterUse>,
     pub(super) kind: Kind,
+    pub(super) handlers: Handlers,
     /// Whether the application has loaded a Socket.IO adapter's package, and so may still set that adapter.
     pub(super) expects_adapter: bool,
     /// The worker's reply to the control request `settle`: whether it is ready for its stop signal.
@@ -44,6 +46,24 @@ impl Member {
     }
 }
 
+/// The stop signals that the application handles itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Handlers {
+    terminate: bool,
+    interrupt: bool,
+}
+
+impl Handlers {
+    /// From the flags of the control line `handles`.
+    pub(super) fn from_flags([terminate, interrupt]: [u64; 2]) -> Handlers {
+        Handlers { terminate: terminate == 1, interrupt: interrupt == 1 }
+    }
+
+    pub(super) fn has(self, signal: Signal) -> bool {
+        if signal == Signal::INT { self.interrupt } else { self.terminate }
+    }
+}
+
 /// How closely a worker resembles a standalone Socket.IO server. `Shared` is the default: its broadcasts reach the
 /// clients of all workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,8 +72,8 @@ pub(super) enum Kind {
     Shared,
     /// The worker can limit its broadcasts to its own clients.
     Isolable,
-    /// Like `Isolable`, and the process also gets its stop signal while its clients are still connected, as a stock
-    /// server does.
+    /// Like `Isolable`, and a single process needs no handler to get its stop signal while its clients are still
+    /// connected, as a stock server does.
     Plain,
 }
 

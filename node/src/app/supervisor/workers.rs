@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use rustix::process::Signal;
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout, timeout_at},
@@ -110,9 +111,23 @@ impl<'a> Workers<'a> {
         self.members.all().iter().all(|(id, member)| condition(member) || (linked.contains(id) && !responds(id)))
     }
 
-    /// Whether the whole application is one Node.js process that uses nothing of Starling.
+    /// Whether the whole application is one process that uses nothing of Starling.
     pub(super) fn is_plain(&self) -> bool {
         runs_alone(self.node) && self.members.is_plain()
+    }
+
+    /// Whether the workers have clients on this node, and keep them until their own handlers have received `signal`.
+    ///
+    /// Workers with the keys of `workers.route_by` give those up first, because `disconnect` handlers save their state.
+    pub(super) fn stops_itself(&self, signal: Signal) -> bool {
+        !self.node.settings().config.workers.has_keys()
+            && self.has_clients()
+            && !self.is_hung()
+            && self.members.all().values().all(|member| member.handlers.has(signal))
+    }
+
+    pub(super) fn has_clients(&self) -> bool {
+        self.links().iter().any(|link| link.connections() > 0)
     }
 
     /// Whether the whole application is one process whose broadcasts concern only its own clients.
@@ -169,7 +184,7 @@ impl Workers<'_> {
         window
     }
 
-    /// Lets a plain process finish its work. Returns whether it then gets its signal before its clients leave.
+    /// Lets the workers finish their work. Returns whether they then get their signal before their clients leave.
     pub(super) async fn settle(&self, responses: Duration, needs_handler: bool) -> bool {
         let deadline = Instant::now() + responses;
         self.members.settle(responses, needs_handler);

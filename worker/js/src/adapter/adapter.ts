@@ -205,10 +205,20 @@ export class StarlingAdapter extends Adapter {
 
   override disconnectSockets(options: BroadcastOptions, close: boolean): void {
     options = this.#scoped(options);
-    const { stopDisconnects, peers } = this.#services;
-    const isLocal = options.flags?.local || stopDisconnects.isLocal(options, peers.count > 0);
-    if (!isLocal) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
-    for (const socket of this.select(options)) socket.disconnect(close);
+    const { stopDisconnects } = this.#services;
+    if (stopDisconnects.covers(options)) return this.#closeTransports(options, close);
+    if (!options.flags?.local) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
+    for (const socket of this.select(options)) stopDisconnects.runAsFinal(() => socket.disconnect(close));
+  }
+
+  /** Makes the clients of a stopping process reconnect. They keep their sessions, which `disconnect` would end. */
+  #closeTransports(options: BroadcastOptions, close: boolean): void {
+    const { stopDisconnects, peers, sessions } = this.#services;
+    if (!options.flags?.local && peers.count > 0) stopDisconnects.reportLimit();
+    for (const socket of this.select(options)) {
+      if (sessions.held.claimOf(socket) === undefined) socket.disconnect(close);
+      else sessions.evict(socket);
+    }
   }
 
   override async fetchSockets(options: BroadcastOptions): Promise<unknown[]> {

@@ -69,9 +69,11 @@ export class Adapters {
     for (const { adapter } of this.#namespaces.values()) this.#roomReads.watch(adapter.rooms);
   }
 
-  /** After the stop signal, an application without an adapter that disconnects all sockets affects only its own. */
+  /** After the stop signal, a disconnect that names no room closes only this process's transports. */
   watchStop(hasSignal: () => boolean): void {
-    this.#services.stopDisconnects.applyWhile(() => this.#use.name === null && hasSignal());
+    const { stopDisconnects, engine } = this.#services;
+    stopDisconnects.applyWhile(hasSignal);
+    engine.replaceDisconnects(() => stopDisconnects.closesTransport);
   }
 
   workersChanged(added: string[]): void {

@@ -4,7 +4,7 @@
 // `keep` it also carries the application's operations, and in `listen` the nodes do.
 
 import type { Namespace } from "socket.io";
-import type { Adapter } from "socket.io-adapter";
+import type { Adapter, BroadcastOptions } from "socket.io-adapter";
 import { StarlingError } from "../errors.js";
 import { baseOf, observePeerEvents, optionsOf, ROOM_FILTER, useEncoderOf } from "../hosts/socket_io.js";
 import { findAdapter, type Services, StarlingAdapter } from "./adapter.js";
@@ -53,6 +53,7 @@ export function keepAdapter(namespace: Namespace, keeping: Keeping): void {
   counted.add(namespace);
   if (mode === "listen") bypass(adapter, own, services);
   else guardRecovery(namespace, keeping.bypasses);
+  if (mode === "keep") limitStopDisconnects(adapter, own, services);
 }
 
 function diversionTo(own: StarlingAdapter, ownFanOut: boolean, { mode, services, arrivals }: Keeping): Diversion {
@@ -76,7 +77,7 @@ function diversionTo(own: StarlingAdapter, ownFanOut: boolean, { mode, services,
     fetchSockets: count,
     addSockets: count,
     delSockets: count,
-    disconnectSockets: count,
+    disconnectSockets: (proceed) => services.stopDisconnects.runAsFinal(() => count(proceed)),
   };
 }
 
@@ -90,6 +91,23 @@ function bypass(adapter: Adapter, own: StarlingAdapter, { cluster }: Services): 
   // The Redis adapter would skip a room without members here, but its broadcasts must be counted, and concern the
   // sessions that wait for their clients.
   wrap(adapter, ROOM_FILTER, () => true);
+}
+
+/** Keeps the application's adapter from carrying a stopping process's disconnects to the other processes. */
+function limitStopDisconnects(adapter: Adapter, own: StarlingAdapter, { stopDisconnects }: Services): void {
+  wrap(adapter, "disconnectSockets", (original, args) => {
+    const [options, close] = args as Parameters<Adapter["disconnectSockets"]>;
+    return stopDisconnects.covers(options) ? own.disconnectSockets(options, close) : original(...args);
+  });
+  wrap(adapter, "fetchSockets", (original, args) => {
+    const options = args[0] as BroadcastOptions;
+    if (!stopDisconnects.covers(options)) return original(...args);
+    const noteResult = stopDisconnects.beginFetch(options);
+    return (original(...args) as Promise<unknown[]>).then((sockets) => {
+      noteResult(sockets);
+      return sockets;
+    });
+  });
 }
 
 function guardRecovery({ adapter, server }: Namespace, bypasses: Bypasses): void {

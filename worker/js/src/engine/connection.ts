@@ -8,6 +8,7 @@ import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
 import { CompactEmitter } from "../hosts/node.js";
 import type { Link } from "../link/link.js";
+import { soon } from "../timers.js";
 import type { Handshake, Restoration } from "../wire/inbound.js";
 import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
@@ -64,6 +65,8 @@ export class Connection extends CompactEmitter {
   readonly work: Work;
   readonly #scope: AsyncResource;
   readonly #head: RequestHead;
+  /** Whether to close the transport in place of a DISCONNECT packet, after which the client would not reconnect. */
+  readonly #replacesDisconnect: () => boolean;
   #request: EngineRequest | undefined;
   #entries: readonly Entry[] = [];
   /** A binary packet whose attachments socket.io is still writing. */
@@ -80,8 +83,10 @@ export class Connection extends CompactEmitter {
     readonly conn: number,
     handshake: Handshake,
     scope: AsyncResource,
+    replacesDisconnect: () => boolean,
   ) {
     super();
+    this.#replacesDisconnect = replacesDisconnect;
     this.work = new Work(link.timings);
     this.#head = new RequestHead(handshake);
     this.#scope = scope;
@@ -307,6 +312,8 @@ export class Connection extends CompactEmitter {
       const entry = this.entry(packets.namespaceOf(packet.text));
       if (entry?.isVerification) return this.concludeVerification(entry, "");
       if (entry) this.exit(entry.namespace);
+      // The caller may still emit in the connection's other namespaces.
+      if (type === PacketType.DISCONNECT && this.#replacesDisconnect()) return soon(() => this.close());
       this.link.sendChange(frames.write(this.conn, flags, packet));
       if (entry?.admitted) this.link.shareRemoval?.(entry.namespace, entry.id);
       return;

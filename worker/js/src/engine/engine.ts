@@ -58,6 +58,7 @@ export class Engine extends EventEmitter {
   /** The handshakes that wait for `start`. */
   #held: (() => void)[] | undefined = [];
   #guards: Guards | undefined;
+  #replacesDisconnect = (): boolean => false;
 
   constructor(
     readonly opts: Partial<ServerOptions>,
@@ -71,6 +72,11 @@ export class Engine extends EventEmitter {
 
   guard(guards: Guards): void {
     this.#guards = guards;
+  }
+
+  /** Makes later connections close their transport in place of a DISCONNECT packet while `condition` holds. */
+  replaceDisconnects(condition: () => boolean): void {
+    this.#replacesDisconnect = condition;
   }
 
   use(middleware: Middleware): void {
@@ -119,7 +125,7 @@ export class Engine extends EventEmitter {
 
   open(link: Link, conn: number, handshake: Handshake): void {
     handshake.peer = this.#guards?.peerOf(handshake);
-    const connection = new Connection(link, conn, handshake, this.#scopes.create());
+    const connection = new Connection(link, conn, handshake, this.#scopes.create(), this.#replacesDisconnect);
     const ofLink = this.#connections.get(link) ?? new Map<number, Connection>();
     this.#connections.set(link, ofLink.set(conn, connection));
     const fail = (error: unknown) => {

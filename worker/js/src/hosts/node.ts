@@ -40,6 +40,8 @@ const ofServer = (server: object) => server as ServerInternals;
 export const readHttp = (http as unknown as HttpInternals)._connectionListener;
 /** The holder of a server's or a socket's descriptor, if it has one. Each `listen` gets a new one. */
 export const handleOf = (target: object): unknown => ofServer(target)._handle;
+/** Undefined once the socket has closed. */
+export const descriptorOf = (socket: Socket) => (handleOf(socket) as { fd?: number } | null)?.fd;
 /** Changes with each `listen` and each `close`. */
 export const attemptOf = (server: Server): unknown => ofServer(server)._listeningId;
 /** Listens on any port before it returns, and does not involve the primary of a cluster. */

@@ -105,6 +105,9 @@ export class Link {
   /** The frames that were read, of which the first `#handled` are done. */
   readonly #inbox: NodeFrame[] = [];
   #handled = 0;
+  /** Whether the handler is running for the frame after those. */
+  #isHandling = false;
+  #isHalted = false;
   #readAhead = 0;
   #consumed = 0;
   #changes = 0;
@@ -306,6 +309,24 @@ export class Link {
     if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#transport.flush();
   }
 
+  flush(): void {
+    this.#transport.flush();
+  }
+
+  /** Passes no more frames to the handler, because the process is exiting. */
+  halt(): void {
+    this.#isHalted = true;
+    this.#inbox.splice(0, this.#handled + Number(this.#isHandling));
+    this.#handled = 0;
+    this.#isHandling = false;
+  }
+
+  /** After `halt`, returns the frames that have arrived. It needs no event loop. */
+  takeFrames(): NodeFrame[] {
+    this.#transport.readNow?.();
+    return this.#inbox.splice(0);
+  }
+
   /** Goes on with the frames that the gate has held. */
   proceed(): void {
     if (this.#inbox.length > 0) this.#schedule(1);
@@ -402,10 +423,14 @@ export class Link {
 
   /** Handles frames up to the first one that must wait for the next turn. */
   #receive(): void {
+    if (this.#isHalted) return;
     for (let frame; (frame = this.#inbox[this.#handled]); this.#handled++) {
       if (this.#handler.gate.holds(this, frame)) break;
       if ("conn" in frame && (this.#turnConn ??= frame.conn) !== frame.conn) break;
-      if (!this.#handle(frame)) break;
+      this.#isHandling = true;
+      const isDone = this.#handle(frame);
+      this.#isHandling = false;
+      if (!isDone) break;
       if (frame.kind === "data" || frame.kind === "enter") this.#consumed += frame.size;
     }
     if (this.#handled === this.#inbox.length) this.#handled = this.#inbox.length = this.#readAhead = 0;

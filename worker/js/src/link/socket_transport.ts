@@ -1,12 +1,15 @@
 // The transport of a link with a socket of its own: the bounds of its output, and the heartbeats.
 
+import { readSync } from "node:fs";
 import type { Socket } from "node:net";
+import { descriptorOf } from "../hosts/node.js";
 import { frames } from "../wire/outbound.js";
 import { Output } from "./output.js";
 import { onTick, TICK_MS, tickCount } from "./ticks.js";
 import { SUSPECT_TICKS, type Transport, type TransportListener } from "./transport.js";
 
 const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
+const READ_BYTES = 64 * 1024;
 const PING_TICKS = 8;
 /** A node is not avoided before it has missed this many pings. */
 const SUSPECT_PINGS = 3;
@@ -104,6 +107,22 @@ export class SocketTransport implements Transport {
 
   endIteration(): void {
     this.#output.endIteration();
+  }
+
+  readNow(): void {
+    // This emits what the stream has buffered.
+    while (this.#socket.read() !== null);
+    const descriptor = descriptorOf(this.#socket);
+    if (descriptor === undefined || "encrypted" in this.#socket) return;
+    const chunk = Buffer.allocUnsafe(READ_BYTES);
+    let length: number;
+    try {
+      length = readSync(descriptor, chunk);
+    } catch {
+      // Nothing has arrived, or the link has ended.
+      return;
+    }
+    if (length > 0) this.#listener?.read(chunk.subarray(0, length));
   }
 
   setPaused(reader: object, isPaused: boolean): void {

@@ -34,6 +34,8 @@ export interface Transport {
   send(frames: Buffer, volatile: boolean, holdMs: number): void;
   flush(): void;
   endIteration(): void;
+  /** Passes the input that has arrived to the listener, without the event loop. A carried link gets it from its home. */
+  readNow?(): void;
   /** Input stops for as long as any reader has paused it. */
   setPaused(reader: object, isPaused: boolean): void;
   /** Waits at least this long for a silent node. The carrier of a link decides that itself. */

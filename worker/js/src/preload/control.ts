@@ -9,6 +9,7 @@ import { onTick, tickCount } from "../link/ticks.js";
 import type { Listener } from "./late_listener.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
+import { onHandlerChange } from "./stop_signal.js";
 
 /**
  * The revision of the control protocol that the worker announces. Without it, a supervisor of 0.8.0 omits the
@@ -30,6 +31,8 @@ export interface ControlHandler {
   readonly isPlain: boolean;
   /** Whether calling `isolate` limits this worker's broadcasts to its own clients. If false, it has no effect. */
   readonly isolates: boolean;
+  /** For SIGTERM and for SIGINT, whether the application's handler is to get it while the clients are connected. */
+  readonly handles: boolean[];
   readonly load: [clients: number, keys: number];
   isolate(isOn: boolean): void;
   keepKeys(isOn: boolean): void;
@@ -78,6 +81,13 @@ export class Control {
   /** Ends the connection of a worker whose process goes on. */
   close(): void {
     this.#socket.off("close", killProcess).end();
+  }
+
+  /** Reports which stop signals the application handles, now and on each change. */
+  reportHandlers(): void {
+    const report = () => this.#socket.write(`handles ${this.#handler.handles.map(Number).join(" ")}\n`);
+    onHandlerChange(report);
+    report();
   }
 
   reportRoomRead(): void {

@@ -1,17 +1,18 @@
 // What a process does when `starling start` stops it. The supervisor chooses the steps, and sends the signal.
 //
-// If the application uses nothing of Starling (see `Run.isPlain`), the process finishes its running handlers, and gets
-// the signal while its sockets are still connected, as it would without Starling. Any other process is drained first.
+// A process that is settled finishes its running handlers, and gets the signal while its sockets are still connected,
+// as it would without Starling. Any other process is drained first.
 
 import cluster from "node:cluster";
 import { subscribe } from "node:diagnostics_channel";
 import type { Server as HttpServer, ServerResponse } from "node:http";
 import type { Server as NetServer } from "node:net";
-import { sentHeadOf } from "../hosts/node.js";
+import { closeListener, sentHeadOf } from "../hosts/node.js";
 import { setImmediate } from "../timers.js";
 import { until } from "../wait.js";
 import type { ControlHandler } from "./control.js";
 import type { Run } from "./run.js";
+import { beforeEnd, hasOwnHandler, STOP_SIGNALS } from "./stop_signal.js";
 
 const EVENT_STREAM = /^content-type: *text\/event-stream/im;
 
@@ -25,6 +26,7 @@ export class Stopper implements ControlHandler {
   readonly #servers = new Set<NetServer>();
   readonly #responses = new Set<ServerResponse>();
   #isStopping = false;
+  #hasSettled = false;
 
   constructor(run: Run) {
     this.#run = run;
@@ -39,6 +41,10 @@ export class Stopper implements ControlHandler {
 
   get isPlain(): boolean {
     return this.isolates && !cluster.isWorker;
+  }
+
+  get handles(): boolean[] {
+    return STOP_SIGNALS.map((signal) => !this.#run.takeover?.options.resume && hasOwnHandler(signal));
   }
 
   /** Makes a stop wait for the responses of a server that gets the node's requests. */
@@ -67,12 +73,21 @@ export class Stopper implements ControlHandler {
   }
 
   async settle(responsesMs: number, needsHandler: boolean): Promise<boolean> {
-    if (!this.isPlain || (needsHandler && process.listenerCount("SIGTERM") === 0)) return false;
-    const { worker } = this.#run.takeover!;
+    const worker = this.#run.takeover?.worker;
+    const isDue = needsHandler ? hasOwnHandler("SIGTERM") : this.isPlain || this.handles.includes(true);
+    if (!worker || !isDue) return false;
     await worker.flush();
     await this.#awaitResponses(responsesMs);
     await worker.settle();
+    if (this.#hasSettled) return true;
+    this.#hasSettled = true;
     for (const server of this.#servers) precedeClose(server, () => worker.drain(0));
+    beforeEnd(() => {
+      if (!this.#run.hasStopSignal) return;
+      // The kernel would go on accepting requests that get no response.
+      for (const server of this.#servers) closeListener(server);
+      worker.storeSessionsAtExit();
+    });
     return true;
   }
 

@@ -150,6 +150,7 @@ function follow(run: Run, io: Server, worker: Worker): void {
   worker.start = (timeout, ready) =>
     (started ??= (async () => {
       await announce();
+      control.reportHandlers();
       control.reportReceived(() => worker.adapters.arrivals.take());
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.

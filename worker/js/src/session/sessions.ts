@@ -21,8 +21,10 @@ import {
 import type { Cluster } from "../link/cluster.js";
 import { Identities, type Identity } from "../presence/identities.js";
 import { takeRandom } from "../random.js";
+import { soon } from "../timers.js";
 import type { Restoration } from "../wire/inbound.js";
 import { frames, SESSION } from "../wire/outbound.js";
+import type { Packet } from "../wire/packet.js";
 import { namesOf } from "../wire/room_names.js";
 import { parseTypedName } from "../wire/room_types.js";
 import { cleanUp } from "./forwarding.js";
@@ -32,6 +34,7 @@ import { Properties, type SavedProperties } from "./properties.js";
 import { Saver } from "./saver.js";
 import { decodeState, type State } from "./state.js";
 import { runTrial } from "./trial.js";
+import { inputOf } from "./unhandled.js";
 
 /** How long a resumed socket's input waits for `connection` handlers that add their listeners after an `await`. */
 const CONNECTION_HANDLERS_MS = 5000;
@@ -69,6 +72,8 @@ interface Entering {
   identity?: Identity | undefined;
   /** The fields of the saved `data` of an identified socket, before any middleware has run. */
   fields?: [string, unknown][] | undefined;
+  /** The client's events that the previous worker has left unhandled. */
+  input: Packet[];
   /** The middleware has named another user than that of the session which the socket was about to recover. */
   isOtherUser?: boolean;
 }
@@ -186,7 +191,7 @@ export class Sessions {
     this.#restoredRooms.get(socket)?.delete(room);
   }
 
-  /** Ends a socket whose client has connected again. */
+  /** Ends a socket and its connection, and keeps its session. */
   evict(socket: Socket): void {
     connectionOf(socket).close();
     this.#options.engine.remove(connectionOf(socket), "transport close");
@@ -216,7 +221,8 @@ export class Sessions {
     const resumed = from?.claim === 0;
     const properties = resumed ? restored : undefined;
     const fields = restored?.identity && Object.entries((socket.data ?? {}) as object);
-    this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity, fields });
+    const input = restored ? inputOf(restored) : [];
+    this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity, fields, input });
   }
 
   /** Takes the session from a socket of another user, so that the rest of the middleware does not see it. */
@@ -284,7 +290,7 @@ export class Sessions {
 
   /** Emits `connect` or, after that, `connection`. */
   #announce(socket: Socket, event: string): void {
-    const { claim, resumed, properties, identity } = this.#entering.get(socket)!;
+    const { claim, resumed, properties, identity, input } = this.#entering.get(socket)!;
     const { link, work } = connectionOf(socket);
     if (event === "connect") {
       if (claim !== undefined) this.held.open(socket, claim);
@@ -303,6 +309,7 @@ export class Sessions {
     } finally {
       this.#properties?.connected(socket, properties);
       this.saver.save(socket);
+      for (const packet of input) soon(() => socket.connected && connectionOf(socket).receive(packet));
       if (resumed) void work.idle(BEFORE_MOVE, CONNECTION_HANDLERS_MS).then(() => this.#endMove(socket, properties));
     }
   }

@@ -322,11 +322,18 @@ async def _flush_at_exit(
     """Sends a link's last output. `asyncio.run` cancels all tasks when its coroutine has returned, and awaits them."""
     if not link.ready:
         return
+
+    async def exchange_while(condition: Callable[[], bool]) -> None:
+        with contextlib.suppress(OSError):
+            async with asyncio.timeout(_EXIT_SECONDS):
+                writer.write(link.take_output())
+                while condition() and (data := await reader.read(1 << 16)):
+                    worker.receive(link, data)
+                    writer.write(link.take_output())
+
+    worker.begin_exit()
+    await exchange_while(lambda: worker.delays_exit(link))
     sync = worker.flush_link(link)
-    writer.write(link.take_output())
-    with contextlib.suppress(OSError):
-        async with asyncio.timeout(_EXIT_SECONDS):
-            while not sync.done() and (data := await reader.read(1 << 16)):
-                worker.receive(link, data)
+    await exchange_while(lambda: not sync.done())
     if not sync.done():
         log.warning("The event loop ends before %s has confirmed the output: events may not be sent", link.address)

@@ -143,7 +143,7 @@ def link(target: Target, late_port: int | None) -> Coroutine[Any, Any, object] |
 
 def drain(server: object) -> "Future[None] | None":
     worker = _startup.worker_of(server)
-    return worker.drain(0) if worker and worker.is_automatic else None
+    return worker.drain(0) if worker and (worker.is_automatic or worker.sockets.is_stopping) else None
 
 
 @contextlib.contextmanager

@@ -14,6 +14,7 @@ import time
 from concurrent import futures
 from importlib import metadata
 
+from . import _signals
 from ._base import forks
 from ._base.errors import StarlingError
 from ._handshake.site import Role
@@ -25,8 +26,10 @@ _REPORT_SECONDS = 1
 # The revision of the control protocol that the worker announces. Without it, a supervisor of 0.8.0 omits the
 # second number of `drain`.
 _REVISION = 2
-_SERVERS = ("aiohttp", "asyncio", "gunicorn", "starling_worker", "uvicorn", "uvicorn_worker", "uvloop", "werkzeug")
 _SETTLE_SECONDS = 5
+# An older handler may run for ever.
+_HANDLER_SECONDS = 10
+_POLL_SECONDS = 0.02
 
 
 def is_supervised() -> bool:
@@ -41,11 +44,12 @@ def attach(worker: Worker) -> None:
         nonlocal supervisor
         if worker.site.role is Role.JOB or worker.site.awaits_address:
             return
+        handles = [not worker.resumes and _signals.has_own_handler(each) for each in (signal.SIGTERM, signal.SIGINT)]
         announcement = {
             "settings": worker.profiler.settings(),
             "server": _library(),
             "adapter": worker.adapter.describe(),
-            "plain": worker.adapter.is_plain and _has_own_signal_handler(),
+            "plain": worker.adapter.is_plain and handles[0],
             "isolates": worker.adapter.isolates,
             "lingers": True,
             "processes": records.processes,
@@ -59,6 +63,7 @@ def attach(worker: Worker) -> None:
             worker.on_abandon = supervisor.leave
             forks.spawn(supervisor.serve, worker)
         supervisor.announce(announcement)
+        supervisor.report_handlers(handles)
         supervisor.report_received(worker.adapter.received)
         supervisor.report_load(worker.load() if worker.profiler.lingers else None)
         if worker.adapter.room_reads.has_occurred:
@@ -68,13 +73,13 @@ def attach(worker: Worker) -> None:
     worker.on_update = announce
 
 
-def _has_own_signal_handler() -> bool:
-    """Whether the application itself handles SIGTERM.
-
-    An HTTP server's handler does not count: it closes the clients before it runs the application's shutdown code.
-    """
-    handler = signal.getsignal(signal.SIGTERM)
-    return callable(handler) and str(getattr(handler, "__module__", "")).partition(".")[0] not in _SERVERS
+def _settle(worker: Worker) -> None:
+    """Waits for the running handlers and for their output, and keeps the clients."""
+    begun = time.monotonic()
+    while worker.has_handlers(since=time.monotonic() - _HANDLER_SECONDS, until=begun):
+        time.sleep(_POLL_SECONDS)
+    futures.wait(worker.flush(), _SETTLE_SECONDS)
+    worker.sockets.is_stopping = True
 
 
 @functools.cache
@@ -90,6 +95,7 @@ class _Supervisor:
         port, _, self._token = os.environ["STARLING_RUN"].partition(":")
         self._worker_id = worker_id
         self._announced: Json | None = None
+        self._handles = [False, False]
         self._received = 0
         self._report_at = 0.0
         self._has_reported_read = False
@@ -112,6 +118,12 @@ class _Supervisor:
         if announcement != self._announced:
             self._announced = announcement
             self._send(json.dumps({"token": self._token, "worker": self._worker_id, **announcement}))
+
+    def report_handlers(self, handles: list[bool]) -> None:
+        """Reports whether the application handles SIGTERM and SIGINT, if that has changed."""
+        if handles != self._handles:
+            self._handles = handles
+            self._send(f"handles {handles[0]:d} {handles[1]:d}")
 
     def report_received(self, total: int) -> None:
         if total > self._received and time.monotonic() >= self._report_at:
@@ -151,8 +163,10 @@ class _Supervisor:
                     case ["linger", flag]:
                         worker.profiler.lingers = flag == "1"
                     case ["settle", *_]:
-                        futures.wait(worker.flush(), _SETTLE_SECONDS)
+                        _settle(worker)
                         self._send("settled")
+                    case ["leaving", "0"]:
+                        worker.sockets.is_stopping = False
                     case ["drain", *times] if times and all(each.isdecimal() for each in times[:2]):
                         worker.drain(*(min(int(each), 2**32 - 1) / 1000 for each in times[:2])).result()
                         self._send("drained")

@@ -40,6 +40,7 @@ from ._worker import Worker
 log = logging.getLogger("starling_worker")
 
 _EXIT_SECONDS = 5
+_EXIT_POLL_SECONDS = 0.02
 
 
 class Starling:
@@ -224,6 +225,10 @@ def _flush_at_exit(worker: Worker) -> None:
     """Sends the last output of a process that did not call `close`. Python 3.12 can start no handler thread by now."""
     if worker.lock.inherited or worker.stopped.done():
         return
+    worker.begin_exit()
+    deadline = time.monotonic() + _EXIT_SECONDS
+    while worker.delays_exit() and time.monotonic() < deadline:
+        time.sleep(_EXIT_POLL_SECONDS)
     done, pending = futures.wait(worker.flush(), _EXIT_SECONDS)
     if pending or not done or any(sync.exception() for sync in done):
         log.warning("The process ends before every node has confirmed its output: the last events may not be sent")

@@ -25,6 +25,7 @@ from ._base.options import Options
 from ._base.pacing import HandlerTime
 from ._closing import Closing
 from ._events.dispatch import Dispatcher, Job
+from ._events.exit import Exit
 from ._events.statuses import Statuses
 from ._events.timings import Timings
 from ._handshake.application import Application
@@ -119,6 +120,7 @@ class Worker:
         self.statuses = Statuses(application, self._links, self.lock)
         self._queries = Queries(self._links)
         self._closing = Closing(self._links, self._dispatcher, self.statuses)
+        self._exit: Exit | None = None
         self.stopped = self._closing.stopped
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
@@ -160,6 +162,10 @@ class Worker:
     @property
     def is_automatic(self) -> bool:
         return self._options.automatic
+
+    @property
+    def resumes(self) -> bool:
+        return self._options.resume
 
     @property
     def is_attached(self) -> bool:
@@ -279,6 +285,24 @@ class Worker:
                 if link in (connection.link, connection.link.home):
                     self.sockets.sessions.save(connection)
             return self._links.requests.call(link, outgoing.sync)
+
+    def has_handlers(self, since: float, until: float) -> bool:
+        """Whether a handler runs for a connection whose latest one has started between these times."""
+        with self.lock:
+            return any(each.handlers and since < each.last_start <= until for each in self.sockets.connections.values())
+
+    def begin_exit(self) -> None:
+        """In a process that exits after its stop signal, has the nodes close the connections that have sessions."""
+        with self.lock:
+            if self.sockets.is_stopping and self._options.recover and not self._exit:
+                self._exit = self._dispatcher.begin_exit()
+                for link in self._links:
+                    link.send(outgoing.stop(0))
+
+    def delays_exit(self, link: Link | None = None) -> bool:
+        """Whether a node, or that of `link`, has yet to close such a connection."""
+        with self.lock:
+            return self._exit is not None and any(map(self._exit.awaits, [link] if link else self._links))
 
     def query(self, query: Query, room: Hashable) -> "Future[Json]":
         """`room` is the application's value for the query's room."""

@@ -39,6 +39,7 @@ from .._wire.incoming import (
     Upgraded,
     Verify,
 )
+from .exit import Exit
 from .releaser import Releaser
 from .restorer import Restorer
 from .shortcut import pass_event
@@ -82,6 +83,12 @@ class Dispatcher:
         # The connections for which a node can still send frames. One that moves to another worker stays until `MOVED`.
         self._open: dict[Link, dict[int, Connection]] = {}
         self._evictions: dict[Connection, list[_Eviction]] = {}
+        self._exit: Exit | None = None
+
+    def begin_exit(self) -> Exit:
+        """From now on, the clients' events are stored with their sessions instead of being handled."""
+        self._exit = Exit(self._sockets)
+        return self._exit
 
     def busy_links(self) -> set[Link]:
         """The links with a client that this worker serves, or whose move to another worker is still in progress."""
@@ -166,6 +173,11 @@ class Dispatcher:
         return jobs
 
     def _enqueue(self, connection: Connection, frame: Queued | Release) -> list[Job]:
+        if self._exit:
+            self._exit.receive(connection, frame)
+            if isinstance(frame, Closed):
+                self._confirm_evictions(connection)
+            return []
         if isinstance(frame, (Closed, Moved)):
             del self._open[connection.link][frame.conn]
             connection.ended = True

@@ -26,7 +26,8 @@ from .._session.sessions import saved_additions
 from .._session.sockets import Sockets
 from .._wire import outgoing
 from .._wire.environ import TRIAL
-from .._wire.incoming import Restore, Verify
+from .._wire.incoming import Data, Restore, Verify
+from .exit import saved_input
 from .steps import MOVE_REASON, Call, Calls, Steps
 
 
@@ -119,6 +120,9 @@ class Restorer:
                 connection.link.send(outgoing.resumed(connection.conn, frame.namespace))
         if socket and socket.kicked:
             yield partial(self._server.disconnect, socket.sid, socket.namespace)
+        elif socket and frame.recovers and returned:
+            for packet in saved_input(frame.state):
+                yield from self._steps.deliver(connection, Data(connection.conn, None, packet, cost=0))
 
     def _decline(self, connection: Connection, frame: Restore) -> None:
         """Gives a new session to a client that is not the user of the saved one."""

@@ -45,6 +45,8 @@ class Sockets:
     def __init__(self, server: Any, links: Links, lock: Lock) -> None:
         self.connections: dict[str, Connection] = {}
         self.lock = lock
+        self.is_stopping = False
+        """Whether the process gets its stop signal while it has its sockets."""
         self.gate = Gate(lock)
         self.late_joins = LateJoins(links.rules)
         self.reports = Reports(links)
@@ -361,9 +363,9 @@ class Sockets:
             packet.packet_type == CONNECT_ERROR or packet.data,
             socket.admission is Admission.PENDING,
         )
-        if frame and not frame.recovers and is_refusal and not is_pending:
-            # Close the connection so that the client reconnects, which it would not do after a DISCONNECT packet. Its
-            # credentials may only have expired.
+        if not is_pending and (frame and not frame.recovers if is_refusal else self.is_stopping):
+            # Close the connection so that the client reconnects, which it would not do after a DISCONNECT packet. A
+            # refused client's credentials may only have expired, and a stopping process has a successor.
             connection.link.send_change(outgoing.close(connection.conn))
             return
         if frame and frame.recovers and is_pending:
