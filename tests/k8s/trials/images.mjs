@@ -40,6 +40,19 @@ async function scaleAndRoll(installation, load) {
   await deploy(installation, { replicas: 3 });
 }
 
+/**
+ * Replaces pods without a signal handler, then pods that close their server, and then pods that exit.
+ * @param {Unedited} installation @param {Load} load
+ */
+async function rollEachKindOfStop(installation, load) {
+  const rollouts = [["no handler", "close"], ["io.close()", "exit"], ["process.exit()", ""]];
+  for (const [stopped, ON_SIGTERM] of rollouts) {
+    await deploy(installation, { variables: { ON_SIGTERM } });
+    await load.served();
+    await load.report(`the rollout of pods with ${stopped}`, installation.folder);
+  }
+}
+
 /** @param {Unedited} installation */
 async function scaleAndBalance(installation) {
   await installation.scale(5);
@@ -222,6 +235,12 @@ export const trials = [
     summary: "a Deployment scales an unedited image from three pods to five, rolls it, and returns to three",
     install: { workload: "deployment", runtime: "node" },
     run: withUsers(scaleAndRoll),
+  },
+  {
+    name: "image-stops",
+    summary: "a Deployment rolls pods that have no signal handler, call io.close() in it, and call process.exit()",
+    install: { workload: "deployment", runtime: "node" },
+    run: withUsers(rollEachKindOfStop),
   },
   broken("image-bad-chart", "statefulset", 2),
   broken("image-bad-own", "deployment", 3),
