@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import inspect
 import logging
+import time
 from collections.abc import AsyncIterator, Callable, Hashable
 from typing import overload
 
@@ -34,6 +35,9 @@ from ._worker import Worker
 log = logging.getLogger("starling_worker")
 
 _EXIT_SECONDS = 5
+# How long a write waits at most for handlers that keep emitting, in event-loop iterations and in time.
+_RENEW_ITERATIONS = 8
+_RENEW_SECONDS = 0.05
 
 
 class AsyncStarling:
@@ -254,6 +258,8 @@ async def _run_link(worker: Worker, link: Link) -> None:
 async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Reads in this task and writes in another, until the link fails or the node closes it."""
     wake, loop = asyncio.Event(), asyncio.get_running_loop()
+    may_handle = asyncio.Event()
+    may_handle.set()
 
     async def write() -> None:
         # After a write error the reader reports the end of the link.
@@ -265,7 +271,7 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
                     await wake.wait()
                     timer.cancel()
                     wake.clear()
-                if link.recovers and await _renew_reports(worker):
+                if link.recovers and await _renew_reports(worker, may_handle):
                     wake.set()
                 with worker.lock:
                     output = link.take_output()
@@ -278,9 +284,10 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
     pacer = Pacer(worker.handler_time)
     try:
         while link.failure is None and (data := await reader.read(1 << 16)):
+            await may_handle.wait()
             _advance(worker, worker.receive(link, data, pacer.limit))
             if link.inbox and pacer.claim():
-                spawn(_handle_queued(worker, link, pacer))
+                spawn(_handle_queued(worker, link, pacer, may_handle))
     except asyncio.CancelledError:
         await _flush_at_exit(worker, link, reader, writer)
         with worker.lock:
@@ -292,25 +299,39 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
         writer.transport.abort()
 
 
-async def _renew_reports(worker: Worker) -> bool:
+async def _renew_reports(worker: Worker, may_handle: asyncio.Event) -> bool:
     """Queues a new backup of each session that has been sent an event since its last backup.
 
-    It runs just before the link's output is written, so that the events and the backups leave in one socket write.
-    Returns whether further emits have meanwhile made another call necessary.
+    It runs just before the link's output is written, so that the events and the backups leave in one socket write: a
+    session whose event has left without its backup would not survive the machine. It clears `may_handle` meanwhile,
+    because the handlers of further packets would keep adding events.
+
+    Returns whether further emits have made another call necessary.
     """
+    reports = worker.sockets.reports
     with worker.lock:
-        renewals = worker.sockets.reports.renewals()
+        renewals = reports.renewals()
     if not renewals:
         return False
-    # Let the emitting handlers continue first: `emit` yields once, and the code after it may change the session.
-    await asyncio.sleep(0)
-    with worker.lock:
-        worker.sockets.sessions.renew_reports(renewals)
-        return bool(worker.sockets.reports.renewals())
+    deadline = time.monotonic() + _RENEW_SECONDS
+    may_handle.clear()
+    try:
+        for _ in range(_RENEW_ITERATIONS):
+            # Let the emitting handlers continue first: `emit` yields once, and the next line may change the session.
+            await asyncio.sleep(0)
+            with worker.lock:
+                worker.sockets.sessions.renew_reports(renewals)
+                renewals = reports.renewals()
+                if not reports.awaits_renewal() or time.monotonic() > deadline:
+                    break
+    finally:
+        may_handle.set()
+    return bool(renewals)
 
 
-async def _handle_queued(worker: Worker, link: Link, pacer: Pacer) -> None:
+async def _handle_queued(worker: Worker, link: Link, pacer: Pacer, may_handle: asyncio.Event) -> None:
     for size in pacer.batches(link.inbox):
+        await may_handle.wait()
         asyncio.get_running_loop().call_soon(worker.handler_time.begin)
         _advance(worker, worker.handle_queued(link, size))
         await asyncio.sleep(0)

@@ -115,6 +115,10 @@ class Reports:
     def renewals(self) -> Renewals:
         return [(status, status.session.last) for status in self._emitted]
 
+    def awaits_renewal(self) -> bool:
+        """Whether a session that has been sent an event could have a backup, but lacks it until `renew`."""
+        return any(status.due_tick <= self._ticks and status.backup in self._fit for status in self._emitted)
+
     def renew(self, renewals: Renewals, save: SaveState) -> None:
         """Updates the backup of each session in `renewals` that has had no emit since that list was made.
 
