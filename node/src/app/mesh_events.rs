@@ -154,6 +154,41 @@ impl Peers {
         }
     }
 
+    /// The reply to a request that needs no waiting, or `None` to refuse it.
+    fn reply(&self, from: mesh::NodeId, kind: &str, update: &[u8]) -> Option<Vec<u8>> {
+        match kind {
+            automatic::KIND => automatic::reply(&self.rebalancer, update),
+            directory::KIND => directory::reply(&self.context),
+            Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
+            PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),
+            OutdatedValues::KIND => replicated_set::handle(&OutdatedValues(&self.context), update),
+            usage::KIND => usage::reply(&self.context, update),
+            machines::KIND => machines::reply(&self.context),
+            reporting::KIND => reporting::reply(&self.context, update),
+            pages::KIND => pages::reply(&self.context, update),
+            baseline::KIND => baseline::reply(&self.context),
+            distance::KIND => distance::reply(&self.context),
+            relays::KIND => Some(relays::reply(&self.context)),
+            status::facts::KIND => Some(status::facts::reply(&self.context)),
+            zones::KIND => Some(zones::reply(&self.context)),
+            journals::KIND => journals::reply(&self.context, update),
+            withheld::KIND => self.context.withheld.reply(update),
+            key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
+            key::retired::KIND => Some(self.context.sid_keys.retired()),
+            Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
+            crate::state::epoch_marks::EpochMarks::KIND => {
+                replicated_set::handle(self.context.tombstones.marks(), update)
+            }
+            Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
+            // A node without webhooks never reports a failed peer's sockets, so it confirms the backup without
+            // storing it.
+            socket_backup::KIND => {
+                self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.receive_backup(from, update))
+            }
+            _ => None,
+        }
+    }
+
     /// Handles a peer's request. An undecodable request is refused by dropping its responder.
     fn request(&self, from: mesh::NodeId, body: &Bytes, responder: Responder) {
         match Request::decode(body) {
@@ -174,38 +209,7 @@ impl Peers {
                 self.context.workers.emitted().send(emitted::Input::Peer(body.slice_ref(said), responder));
             }
             Ok(Request::Facts { kind, said: update }) => {
-                let known = match kind {
-                    automatic::KIND => automatic::reply(&self.rebalancer, update),
-                    directory::KIND => directory::reply(&self.context),
-                    Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
-                    PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),
-                    OutdatedValues::KIND => replicated_set::handle(&OutdatedValues(&self.context), update),
-                    usage::KIND => usage::reply(&self.context, update),
-                    machines::KIND => machines::reply(&self.context),
-                    reporting::KIND => reporting::reply(&self.context, update),
-                    pages::KIND => pages::reply(&self.context, update),
-                    baseline::KIND => baseline::reply(&self.context),
-                    distance::KIND => distance::reply(&self.context),
-                    relays::KIND => Some(relays::reply(&self.context)),
-                    status::facts::KIND => Some(status::facts::reply(&self.context)),
-                    zones::KIND => Some(zones::reply(&self.context)),
-                    journals::KIND => journals::reply(&self.context, update),
-                    withheld::KIND => self.context.withheld.reply(update),
-                    key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
-                    key::retired::KIND => Some(self.context.sid_keys.retired()),
-                    Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
-                    crate::state::epoch_marks::EpochMarks::KIND => {
-                        replicated_set::handle(self.context.tombstones.marks(), update)
-                    }
-                    Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
-                    // A node without webhooks never reports a failed peer's sockets, so it confirms the backup without
-                    // storing it.
-                    socket_backup::KIND => {
-                        self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.receive_backup(from, update))
-                    }
-                    _ => None,
-                };
-                match known {
+                match self.reply(from, kind, update) {
                     Some(known) => responder.answer(known.into()),
                     None => tracing::debug!(kind, "refused a peer's update of a replicated set"),
                 };

@@ -100,7 +100,7 @@ impl Knowledge {
 
     /// Merges what a peer knows about missed erasures. Once the peer has merged this node's too, both are equal.
     pub(super) fn merge(&mut self, peer: Knowledge) {
-        self.absent = self.absent.take().into_iter().chain(peer.absent).reduce(Absent::intersection);
+        self.absent = self.absent.take().into_iter().chain(peer.absent).reduce(|own, other| own.intersection(&other));
         // If only one of the two nodes suspects a missed erasure (has a `Doubt`), the other clears that suspicion. But
         // if the other first started later, it has a new disk, and the events from before that start stay suspect.
         let against = |doubt: Doubt, own_ms: u64, other_ms: u64| {
@@ -135,7 +135,7 @@ impl Knowledge {
 }
 
 impl Absent {
-    fn intersection(self, other: Absent) -> Absent {
+    fn intersection(self, other: &Absent) -> Absent {
         Absent { since_ms: self.since_ms.min(other.since_ms), nodes: &self.nodes & &other.nodes }
     }
 
