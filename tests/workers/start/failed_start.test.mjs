@@ -59,21 +59,6 @@ describe("an instance of a cluster", { concurrency: 2 }, () => {
     assert.deepEqual(app.log, ["migrated"]);
   });
 
-  test("ends if the preload cannot see its socket.io, as in a bundle", async (t) => {
-    const app = await Application.create(t);
-    edit(app, `
-      const { Module } = require("module");
-      Module.prototype.load = function (filename) {
-        Object.defineProperties(this, { filename: { value: filename }, paths: { value: Module._nodeModulePaths(filename) } });
-        Module._extensions[filename.endsWith(".json") ? ".json" : ".js"](this, filename);
-        this.loaded = true;
-      };
-      ${site("page")} server.listen(PORT);
-      for (const name in require.cache) delete require.cache[name];`);
-    start(app, [], clusterOf(app));
-    await app.until(() => app.child.exitCode === 1 && /a cluster needs a worker.*its socket.io is bundled/.test(app.output));
-  });
-
   test("serves its pages until a request attaches Socket.IO", async (t) => {
     const app = await Application.create(t);
     edit(app, `

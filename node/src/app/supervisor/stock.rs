@@ -21,7 +21,7 @@ use crate::state::NodeState;
 /// A process that reports nothing counts as a stock server when it has listened at so many checks in a row.
 const CHECKS: u8 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in it (it may have none yet, \
+const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in it (it may have none yet, be bundled, \
                        use an unknown HTTP server, or lack the package starling-worker)";
 
 /// Fails with a message if the application has to be a worker.

@@ -226,6 +226,25 @@ export function observeModules(pattern: RegExp, observer: (filename: string, exp
   });
 }
 
+interface EmitterClass {
+  /** Every constructor of an `EventEmitter` calls it. Without it, a bundled socket.io is not found. */
+  init?: (this: object, ...args: unknown[]) => unknown;
+}
+
+/** Calls `observer` with each new `EventEmitter`, before the constructor of its subclass runs, until it returns true. */
+export function observeEmitters(observer: (emitter: object) => boolean): void {
+  const owner = EventEmitter as EmitterClass;
+  const original = owner.init;
+  let isDone = false;
+  if (!original) return;
+  owner.init = function init(...args) {
+    isDone ||= observer(this);
+    // Another wrapper, such as that of `node:domain`, may lie above this one.
+    if (isDone && owner.init === init) owner.init = original;
+    return original.apply(this, args);
+  };
+}
+
 /** Calls `listener` with a CommonJS module's exports when they are first read after the module has run. */
 function onLoaded(module: Module, listener: (exports: unknown) => void): void {
   let exports: unknown = module.exports;

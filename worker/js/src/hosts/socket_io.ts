@@ -36,6 +36,12 @@ interface ServerInternals {
   onconnection(connection: object): void;
 }
 
+/** The prototype of socket.io's `Server`, from version 3 on, if `value` is an instance. A bundler renames the class. */
+export function serverPrototypeOf(value: object): object | undefined {
+  if (!("_checkNamespace" in value)) return undefined;
+  return prototypesOf(value).find((it) => ["_checkNamespace", "attach", "of"].every((name) => Object.hasOwn(it, name)));
+}
+
 const ofServer = (io: Server) => io as unknown as ServerInternals;
 
 export const optionsOf = (io: Server) => ofServer(io).opts;

@@ -10,8 +10,8 @@ import { dirname, join } from "node:path";
 import type { Namespace, Server } from "socket.io";
 import { modeOf } from "../adapter/mode.js";
 import { exitWith, StarlingError } from "../errors.js";
-import { observeModules } from "../hosts/node.js";
-import { ENTRY_POINT, isBuiltIn } from "../hosts/socket_io.js";
+import { observeEmitters, observeModules } from "../hosts/node.js";
+import { ENTRY_POINT, isBuiltIn, serverPrototypeOf } from "../hosts/socket_io.js";
 import { pathOf } from "./attachments.js";
 import { EarlyOperations, type Treatment } from "./early_operations.js";
 import { honourEnvFiles } from "./env_files.js";
@@ -39,12 +39,28 @@ interface SocketIoExports {
   prototype: object;
 }
 
+/** The prototypes of the classes `Server` that have the hooks. */
+const watched = new WeakSet<object>();
+
 function watchModules(run: Run): void {
   observeModules(new RegExp(`${STICKY.source}|${ENTRY_POINT.source}`), (filename, exported) => {
     if (STICKY.test(filename)) contain(() => run.site?.handoff.watchSticky(exported as never));
     if (!ENTRY_POINT.test(filename)) return;
     const socketIo = exported as SocketIoExports;
-    contain(() => watchServers(run, (socketIo.Server ?? socketIo).prototype, filename));
+    contain(() => watchServers(run, (socketIo.Server ?? socketIo).prototype, versionAt(filename)));
+  });
+}
+
+function versionAt(entryPoint: string): string {
+  return (createRequire(entryPoint)(join(dirname(entryPoint), "../package.json")) as Manifest).version;
+}
+
+/** A bundled socket.io is no module. The search ends at the first server, because every stream pays for it. */
+function watchBundle(run: Run): void {
+  observeEmitters((emitter) => {
+    const prototype = serverPrototypeOf(emitter);
+    if (prototype && !watched.has(prototype)) contain(() => watchServers(run, prototype, undefined));
+    return prototype !== undefined;
   });
 }
 
@@ -69,13 +85,14 @@ function observe<This>(owner: object, name: string, observer: Observer<This>): v
   };
 }
 
-function watchServers(run: Run, prototype: object, filename: string): void {
+/** `version` is undefined for a bundle. The check of socket.io's members then decides whether it is supported. */
+function watchServers(run: Run, prototype: object, version: string | undefined): void {
   const { site } = run;
-  const version = () => (createRequire(filename)(join(dirname(filename), "../package.json")) as Manifest).version;
+  watched.add(prototype);
   const methods = prototype as Methods;
   // Before version 3, `listen` is the same function instead of a call of it.
   const isAlias = methods.listen === methods.attach;
-  if (!isTooOld(version())) {
+  if (!version || !isTooOld(version)) {
     const early = (run.early ??= new EarlyOperations((io) => treatmentOf(run, io)));
     // The constructor calls `of`, while `attach` may come after the first emit.
     observe(prototype, "of", (_io, _name, namespace) => early.watch(namespace as Namespace));
@@ -89,10 +106,10 @@ function watchServers(run: Run, prototype: object, filename: string): void {
  * Watches for Socket.IO servers if the node forwards no ordinary HTTP requests to its workers, as with
  * `server.upstream`. Every HTTP server then keeps its own port.
  */
-function watchWithoutSite(run: Run, prototype: object, version: () => string): void {
+function watchWithoutSite(run: Run, prototype: object, version: string | undefined): void {
   const placed = (io: Server) => {
-    if (!run.takeover && isTooOld(version()))
-      throw new StarlingError("unsupported", `a worker needs socket.io 4.6 or later, and found ${version()}`);
+    if (!run.takeover && version && isTooOld(version))
+      throw new StarlingError("unsupported", `a worker needs socket.io 4.6 or later, and found ${version}`);
     return takeOver(run, io);
   };
   observe(prototype, "attach", (io: Server) => {
@@ -101,7 +118,7 @@ function watchWithoutSite(run: Run, prototype: object, version: () => string): v
   });
 }
 
-function watchWithSite(run: Run, site: Site, prototype: object, version: () => string): void {
+function watchWithSite(run: Run, site: Site, prototype: object, version: string | undefined): void {
   const placed = async (io: Server) => {
     if (site.hasFailed) return;
     await dismissPredecessor(run, io);
@@ -111,7 +128,7 @@ function watchWithSite(run: Run, site: Site, prototype: object, version: () => s
   // The servers become workers in the order in which they were attached.
   let takeovers = Promise.resolve();
   observe(prototype, "attach", (io: Server) => {
-    const place = (server: unknown) => site.place(server as NetServer, { io, version: version() });
+    const place = (server: unknown) => site.place(server as NetServer, { io, version });
     void place(io.httpServer).then(() => (takeovers = takeovers.then(() => placed(io)).catch(fail)));
     observe(io.engine, "attach", (_engine, server) => void place(server));
   });
@@ -166,5 +183,8 @@ const run = currentRun();
 if (run) {
   honourEnvFiles(process.env);
   keepPreload();
-  if (!run.obstacle) watchModules(run);
+  if (!run.obstacle) {
+    watchModules(run);
+    watchBundle(run);
+  }
 }

@@ -17,7 +17,7 @@ export const OWN_ENGINE = "it binds its own engine with io.bind";
 export const MICRO_WEBSOCKETS = "it serves with uWebSockets.js";
 export const OWN_DISTRIBUTOR = "the primary of its cluster has its own connection listener";
 export const SEVERAL_SERVERS = "its Socket.IO server is attached to several HTTP servers";
-export const BUNDLED = "its socket.io is bundled, and it does not call useStarling";
+export const BUNDLED = "it bundles Engine.IO without a socket.io of version 4, from 4.6";
 
 const ENGINE_IO = /[\\/]engine\.io[\\/]/;
 
@@ -25,7 +25,7 @@ const ENGINE_IO = /[\\/]engine\.io[\\/]/;
 export interface Attachment {
   readonly io: Server;
   /** Undefined for a socket.io in a bundle. */
-  readonly version?: string;
+  readonly version?: string | undefined;
 }
 
 export function isTooOld(version: string): boolean {
