@@ -118,6 +118,9 @@ async fn close_with_application(context: &Arc<Context>, application: &Supervisor
         // The application must outlive its clients if it is to get their `offline` events.
         if application.is_plain(context) || (application.stops_itself(context) && !last_statuses::are_due(context)) {
             last_reuse().await;
+            if has_successors(context) {
+                context.shutdown.reuse_ended().cancel();
+            }
             tokio::select! {
                 biased;
                 () = application.begin_stop(context) => {}

@@ -117,7 +117,7 @@ pub(super) async fn serve(
             () = stays_silent, if idle.first < idle.later => {
                 return refusals::note_limit(shard.context(), remote.address, RejectReason::Headers);
             }
-            () = must_close(&shard, permit) => {
+            () = must_close(&shard, permit, &served) => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
@@ -138,10 +138,18 @@ pub(super) async fn serve(
 }
 
 /// Completes when the connection must end after its present response.
-async fn must_close(shard: &Shard, permit: &HttpPermit) {
+async fn must_close(shard: &Shard, permit: &HttpPermit, served: &Cell<bool>) {
     let is_supervisor = shard.context().settings().config.has_application();
+    let reuse_ended = async {
+        shard.context().shutdown.reuse_ended().cancelled().await;
+        // A new connection still gets one response.
+        if !served.get() {
+            pending::<()>().await;
+        }
+    };
     tokio::select! {
         biased;
+        () = reuse_ended, if is_supervisor => {}
         () = shard.context().shutdown.port_closed().cancelled(), if is_supervisor => {}
         () = permit.connection().closing() => {}
     }

@@ -93,6 +93,7 @@ pub(crate) struct Shutdown {
     report: Mutex<DrainReport>,
     refuses_sessions: AtomicBool,
     drain_ended: CancellationToken,
+    reuse_ended: CancellationToken,
     port_closed: CancellationToken,
     forwarded: ForwardCounts,
 }
@@ -142,6 +143,12 @@ impl Shutdown {
     /// refused.
     pub(crate) fn last_call(&self) -> &CancellationToken {
         &self.drain_ended
+    }
+
+    /// Cancelled to close the idle HTTP connections before the application of `starling start` gets its signal. A proxy
+    /// would otherwise send a request on one of them after the application has exited.
+    pub(crate) fn reuse_ended(&self) -> &CancellationToken {
+        &self.reuse_ended
     }
 
     /// Cancelled when the client port closes because the application of `starling start` stops. Closing is better than

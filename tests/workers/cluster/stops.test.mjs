@@ -1,6 +1,8 @@
 // With `--recover`, a rolling deploy loses nothing, whatever the application does at SIGTERM.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Load, LOBBY } from "../../support/load/load.mjs";
@@ -24,7 +26,15 @@ for (const language of ["node", "python"]) {
     load.inTurn(20, (user) => user.request());
     load.every(200, () => load.post(service.url, LOBBY));
 
-    await service.roll();
+    await service.add();
+    const { hostname, port } = new URL(instances[0].url);
+    const idle = connect(Number(port), hostname);
+    idle.write("GET / HTTP/1.1\r\nHost: chat\r\n\r\n");
+    await once(idle, "data");
+    const outputAtClose = once(idle, "close").then(() => instances[0].program.output);
+    await service.stop(instances[0]);
+    assert.doesNotMatch(await outputAtClose, /stopping with/, "an idle HTTP connection closes before the signal");
+    for (const instance of instances.slice(1)) await service.replace(instance);
     load.quiet();
     await load.served();
     assert.deepEqual(await load.verify(), []);
