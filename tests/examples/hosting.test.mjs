@@ -55,7 +55,8 @@ describe("the hosting guide", { concurrency: 2 }, () => {
     await connected(app);
     await shell(app, "pm2 stop chat", variables);
     await app.until(async () => (await readLog()) && app.log.length === 8);
-    assert.deepEqual(app.log.sort(), ["0", "0", "1", "1", ...Array(4).fill("saved 0")]);
+    assert.deepEqual(app.log.map((line) => line.split(" ")[0]).sort(), ["0", "0", "1", "1", ...Array(4).fill("saved")]);
+    assert.ok(app.log.includes("saved 1"), "the process with the client still has it at its signal");
   });
 
   test("under supervisord a deploy follows the current link", async (t) => {
