@@ -32,6 +32,7 @@ const NODE = `
   });
   const impatiently = (check) => Promise.race([check, reply(20)]);
   const HANDLERS = {
+    "nothing yet": (_join, _refuse, ack) => ack(),
     "query, join": async (join) => (await query(Promise), join()),
     "query with a subclass, join": async (join) => (await query(Subclass), join()),
     "join, query with a subclass": async (join) => (join(), await query(Subclass)),
@@ -48,9 +49,10 @@ const NODE = `
   };
   io.on("connection", (socket) => socket
     .on("say", (text, ack) => ack(io.to("board").emit("text", text)))
-    .on("enter", (name) => HANDLERS[name](
+    .on("enter", (name, ack) => HANDLERS[name](
       () => (socket.join("board"), later(${LATE_MS}, () => socket.emit("late"))),
       () => socket.leave("board"),
+      ack,
     )));
   http.listen(process.env.PORT);`;
 
@@ -88,6 +90,8 @@ for (const [language, { command, admitting, refusing }] of Object.entries(APPLIC
   test(`an awaited query delays no replay, and a refused visitor reads nothing (${language})`, async (t) => {
     const instance = await new Service({ mode: "keep", flags: REPLAY, command, cwd: beside(".") }, { test: t }).add();
     await (await instance.connect()).emitWithAck("say", "old");
+    // A first call that has not joined yet must not end the recording of the others.
+    if (language === "Node.js") await (await instance.connect()).emitWithAck("enter", "nothing yet");
     const visit = async (name) => {
       const page = await Page.open(instance);
       page.socket.emit("enter", name);

@@ -18,15 +18,18 @@ import { HANDLER_MS } from "./work.js";
  * For how long after a join the handler's pending promises and timers can delay the replay of the room's stored events.
  */
 export const BEGUN_MS = 2000;
-/** Limits on the promises and timers tracked per handler, and on the event names that `hasJoined` remembers. */
+/** Limits on the promises and timers tracked per handler, and on the event names that `recordedUntil` remembers. */
 const BEGUN_MAX = 512;
 const EVENTS_MAX = 1024;
 
 type Begun = Promise<unknown> | { timer: NodeJS.Timeout; since: number };
 
 const current = new AsyncLocalStorage<Handler | undefined>();
-/** For each event name whose handler has run, whether any of those runs has joined a room. */
-const hasJoined = new Map<string, boolean>();
+/**
+ * For each event name whose handler has run, until when its calls are recorded: for as long as the first call can still
+ * join a room, and for ever once a call has joined one.
+ */
+const recordedUntil = new Map<string, number>();
 const timeouts = new Timeouts();
 const timerHook = createHook({
   init(_id, type, _trigger, timer) {
@@ -98,12 +101,13 @@ export class Handler {
 
   /**
    * Calls the listener, and records the promises and timers that it creates. If it joins a room, the replay of that
-   * room's stored events waits for them, as one may be an authorization check. Recording is skipped if this event has
-   * been handled before, and no handler of it has ever joined a room.
+   * room's stored events waits for them, as one may be an authorization check. Recording is skipped if this event was
+   * first handled more than `HANDLER_MS` ago, and no handler of it has ever joined a room.
    */
   run<T>(call: () => T): T {
-    if (hasJoined.get(this.#event) === false) return current.run(this, call);
-    if (hasJoined.size < EVENTS_MAX && !hasJoined.has(this.#event)) hasJoined.set(this.#event, false);
+    const until = recordedUntil.get(this.#event);
+    if (until !== undefined && until < this.since) return current.run(this, call);
+    if (until === undefined && recordedUntil.size < EVENTS_MAX) recordedUntil.set(this.#event, this.since + HANDLER_MS);
     this.#record();
     try {
       return current.run(this, call);
@@ -114,7 +118,7 @@ export class Handler {
 
   /** Notes that the handler has joined a room, and records the promises and timers that it creates until `release`. */
   noteJoin(): void {
-    if (hasJoined.has(this.#event)) hasJoined.set(this.#event, true);
+    if (recordedUntil.has(this.#event)) recordedUntil.set(this.#event, Infinity);
     this.#record();
   }
 
