@@ -191,6 +191,7 @@ impl Context {
     /// Reports to `node` whether this node's store has failed, in the lane of `slot`.
     pub(super) fn send_store_state(&mut self, node: NodeId, slot: u16) {
         if self.stores.is_attached() {
+            self.send(node, slot, Notice::AppliesRemovals.encode());
             self.send(node, slot, Notice::Store { failed: self.stores.has_failed() }.encode());
         }
     }

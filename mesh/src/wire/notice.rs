@@ -25,7 +25,8 @@ pub(crate) enum Notice {
     Progress,
     /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
-    /// Has no effect. A node of 0.8.0 sends it with each `Store` notice.
+    /// Has no effect. It accompanies each `Store` notice, because the simulator's pinned seeds would take other paths
+    /// without that frame.
     AppliesRemovals,
     /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
     Edited { slot: u16, room: u64 },
