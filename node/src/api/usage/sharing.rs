@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn updates_are_compatible_with_the_client_counts_of_0_7_0_in_both_directions() {
+    fn an_update_and_a_bare_client_count_are_read_as_each_other() {
         let count = r#"{"ordinal":1,"generation":1799400000000,"clients":10,"is_stopping":false}"#;
         let update = Update { traffic: vec![Traffic::default()], ..serde_json::from_str(count).unwrap() };
         let read: ClientCount = serde_json::from_slice(&serde_json::to_vec(&update).unwrap()).unwrap();

@@ -1,8 +1,5 @@
 //! The rules of carried links that the chat cannot show, because it sends evenly and the nodes repair its gaps.
 
-use std::time::Duration;
-
-use futures_util::FutureExt as _;
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -148,16 +145,6 @@ fn dial() -> Frame {
 
 fn hello() -> serde_json::Value {
     json!({"id": WORKER, "window": 1 << 20, "removals": true})
-}
-
-#[test]
-fn a_node_gives_the_reply_that_makes_a_node_of_0_7_0_hash_session_ids() {
-    let mut scene = Scene::new();
-    let peer = scene.context(CARRIED).node;
-    let call = scene.context(HOME).peer_call("hashed-session-ids", &[1], Duration::from_secs(1)).send(peer);
-    let reply = scene.network.node(HOME.0).unwrap().spawn(call);
-    scene.settle();
-    assert_eq!(reply.now_or_never().unwrap().unwrap().unwrap(), [1].as_slice());
 }
 
 #[test]

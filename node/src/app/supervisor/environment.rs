@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_gets_all_settings_that_the_packages_of_0_7_0_read() {
+    fn a_process_gets_the_settings_that_its_package_reads() {
         let settings = "placement";
         assert_eq!(variable(1, "STARLING_RUN_SETTINGS"), format!("{settings},one_process"));
         assert_eq!(variable(2, "STARLING_RUN_SETTINGS"), format!("{settings},needs_worker"));

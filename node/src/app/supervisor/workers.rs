@@ -63,8 +63,8 @@ impl<'a> Workers<'a> {
             return None;
         }
         if self.members.all().is_empty() {
-            let text = "it has no Socket.IO server that listens (it is still starting, or it is bundled and does not \
-                        call the worker package)";
+            let text = "it has no Socket.IO server that listens (it is still starting, or its server is not \
+                        supported)";
             return Some(text.to_owned());
         }
         let mut obstacle = "its worker has not linked to the node".to_owned();
