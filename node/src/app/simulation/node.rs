@@ -134,10 +134,6 @@ impl Node {
         })
     }
 
-    pub(super) fn spawn<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-        self.tasks.spawn_local(task)
-    }
-
     /// Starts the last step of a shutdown, which ends the links.
     pub(super) fn close_links(&self) -> JoinHandle<()> {
         let context = self.context.clone();
