@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::seen::Seen;
 use super::PUBLISH_ID_PREFIX;
-use crate::runtime::clock;
+use crate::{policy::value_log, runtime::clock};
 
 /// The byte budget of one node for writes of retained events that are not committed yet.
 pub(crate) const PENDING_BYTES: usize = 16 << 20;
@@ -163,11 +163,11 @@ impl Write {
     }
 
     /// Builds the message that performs this write in the hidden room that stores the retained event. A deletion has an
-    /// empty payload.
+    /// empty payload, and lists the application's room in `except`, as part of the stored format.
     pub(crate) fn message(&self) -> Publish {
         let Content { id, mut except, payload } = self.content.clone().unwrap_or_else(|| Content {
             id: ByteString::new(),
-            except: Vec::new(),
+            except: Vec::from_iter(value_log::parse(self.log.room()).map(|(_, room)| room.into())),
             payload: Bytes::new(),
         });
         except.insert(0, self.stamp.tag());
@@ -236,7 +236,7 @@ pub(crate) mod tests {
     use crate::formats::envelope::tests::frame_of;
 
     pub(crate) fn log() -> RoomKey {
-        crate::policy::value_log::of(&RoomKey::new("/", "final"), "score")
+        value_log::of(&RoomKey::new("/", "final"), "score")
     }
 
     /// A write that stores `payload` as the retained event, or deletes the retained event if `payload` is `None`.

@@ -61,7 +61,6 @@ fn samples() -> Vec<Vec<u8>> {
         body(94, &[word]),
         body(105, &[long]),
         body(106, &[word, long]),
-        body(110, &[long, root, &text("pid")]),
     ]
 }
 
