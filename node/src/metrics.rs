@@ -37,10 +37,11 @@ pub(crate) use by::{By, ByThread, ByTwo, Highest};
 pub(crate) use histogram::{BOUNDS_MS, Counts, Durations, Sizes, Times};
 pub(crate) use label::{
     ApiResult, BridgeDrop, CauseClass, CloseReason, Credential, Direction, DropReason, Evicted, ForwardKind,
-    ForwardResult, HandshakeError, Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal,
-    PacketType, Path, ProblemKind, Purpose, Queue, RecoveryResult, RejectReason, RelayCause, ReloadResult, Replay,
-    ReplayResult, Sent, SlotRole, Source, StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook,
-    WebhookResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
+    ForwardResult, HandshakeError, Hook, HookResult, KeyMove, Label, Lane, LinkState, MemberEvent, MemberState,
+    MeshRefusal, PacketType, Path, ProblemKind, Purpose, Queue, RecoveryResult, RejectReason, RelayCause, ReloadResult,
+    Replay, ReplayResult, Sent, SlotRole, Source, StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult,
+    Webhook, WebhookResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport,
+    WorkerWait,
 };
 
 /// A gauge of seconds.
@@ -215,6 +216,11 @@ metrics! {
     worker_handovers_forced: Counter = "Times a worker got a key of workers.route_by that another had not given up in time";
     worker_keys_split: Gauge = "Keys of workers.route_by that are open in more than one worker";
     worker_key_splits: Counter = "Times this node found a key of workers.route_by in more than one worker";
+    worker_key_moves: By<KeyMove, Counter> = "Moves of connections to the worker of a key of workers.route_by, by result";
+    worker_key_moves_delayed: Counter = "Such moves that waited, because their connection had just moved many times";
+    worker_key_rooms_dropped: Counter = "Room memberships that ended with such a move";
+    worker_key_collisions: Counter = "Times a worker made a key of workers.route_by that another had open";
+    worker_keys_forgotten: Counter = "Idle keys of workers.route_by that workers forgot, because they had too many";
     worker_packets_unconfirmed: Counter = "Client packets sent to a worker that sent nothing more before its link ended";
     worker_queries_incomplete: Counter = "Queries of workers that resolved without a silent node or worker";
     worker_journal_bytes: Gauge = "Bytes of the workers' recent operations that are kept for connection state recovery";

@@ -50,6 +50,7 @@ use crate::{metrics::RejectReason, net::http_client::streaming::Origin, shard::S
 pub(crate) use acceptor::accept;
 pub(crate) use cors::grants::Grants;
 pub(crate) use packing::Packing;
+pub(crate) use upstream::relay::accept as accept_page_connection;
 
 /// The `Retry-After` value for a refused client, in seconds.
 const RETRY_AFTER: &str = "5";

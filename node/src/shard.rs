@@ -18,7 +18,7 @@
 //! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `room_users`, `export`,
 //!   `survey` and `stored_history`.
 //! - `session_moves` has the new sessions that may still move to another node.
-//! - `recovery_task` drives a recovery in `gateway` or `workers` through the [`Shard`].
+//! - `recovery_task` drives a recovery in `gateway` or `workers` through the [`Shard`], and `key_task` a wait for routing keys.
 //!
 //! Invariants:
 //! - The gateway is never borrowed across an await.
@@ -38,6 +38,7 @@ pub(crate) mod env;
 pub(crate) mod export;
 pub(crate) mod gateway;
 pub mod handler;
+pub(crate) mod key_task;
 pub(crate) mod message;
 pub(crate) mod online;
 pub(crate) mod recovery;

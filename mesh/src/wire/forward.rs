@@ -114,6 +114,29 @@ impl<'a> MoveRequest<'a> {
     }
 }
 
+/// The first message (head) on a stream that carries an HTTP connection to a process that the receiving node
+/// supervises. After [`Word::Heard`], its bytes flow in both directions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageConnection<'a> {
+    /// The id of the process's worker.
+    pub worker: &'a str,
+}
+
+impl<'a> PageConnection<'a> {
+    /// The first byte of this message. It must differ from every encoded [`What`], with which an `Errand` begins.
+    const TAG: u8 = 0x60;
+
+    /// Encodes this message as the first bytes of a pipe.
+    pub fn encode(&self) -> Bytes {
+        encode_tagged(Self::TAG, self.worker)
+    }
+
+    /// Decodes the first bytes of a pipe. Returns `None` if they are another kind of message, or malformed.
+    pub fn decode(bytes: &'a [u8]) -> Option<PageConnection<'a>> {
+        decode_tagged(Self::TAG, bytes).map(|worker| PageConnection { worker })
+    }
+}
+
 /// Encodes a pipe's first message, other than an [`Errand`], as a tag byte followed by its fields.
 fn encode_tagged(tag: u8, fields: impl Encode) -> Bytes {
     bincode::encode_to_vec((tag, fields), config()).unwrap_or_default().into()

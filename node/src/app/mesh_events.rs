@@ -16,6 +16,7 @@ use mesh::{
     wire::{
         address::{Address, Purpose},
         direct::Direct,
+        forward::PageConnection,
         request::Request,
         survey::{self, SurveyMessage},
     },
@@ -37,6 +38,7 @@ use crate::{
     },
     metrics,
     runtime::{clock, mailbox},
+    server,
     shard::{
         audience::Audience,
         commands::Command,
@@ -239,6 +241,9 @@ impl Peers {
     /// Routes a client request that another node forwarded. If the session is not on this node, or the request is for
     /// compression and that is off, dropping the pipe refuses it.
     fn pipe(&self, from: mesh::NodeId, head: &[u8], pipe: Box<Pipe>) {
+        if let Some(PageConnection { worker }) = PageConnection::decode(head) {
+            return server::accept_page_connection(&self.context, from, worker, pipe);
+        }
         let Some((intent, sid)) = Intent::decode(head, self.context.settings().config.compression.enabled) else {
             return tracing::debug!(%from, "refused a forwarded request that is undecodable, or needs compression");
         };

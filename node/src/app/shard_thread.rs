@@ -39,6 +39,7 @@ use crate::{
         context::Context,
         counters::log_refusals,
         gateway::{Awaited, CommandTask, ReplyTo, Task},
+        key_task,
         message::Message,
         recovery_task,
         transport::forwarded::{Forwarded, Intent},
@@ -174,6 +175,7 @@ fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
         Task::Execute(carry) => shard.spawn(execute_command(shard.clone(), carry)),
         Task::Evict { node, command } => shard.spawn(evict(shard.clone(), node, command)),
         Task::Recover(claimant) => shard.spawn(recovery_task::run(shard.clone(), claimant)),
+        Task::Keys(job) => shard.spawn(key_task::run(shard.clone(), job)),
         Task::Fetch { read, from, request } => shard.spawn(fetch(shard.clone(), read, from, request)),
     }
 }

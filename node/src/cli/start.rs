@@ -49,6 +49,10 @@ pub(super) struct StartArgs {
     /// Clients stay connected during a reload (the worker option `resume`).
     #[arg(long)]
     resume: bool,
+    /// Keep each room in one process, by a rule that finds the room's name, such as 'query:game' or
+    /// 'event:join[0].game'. Repeat it for more rules [workers.route_by].
+    #[arg(long, value_name = "RULE")]
+    route_by: Vec<String>,
     /// Let old processes keep their clients for this long after a reload or SIGTERM. It needs workers.route_by,
     /// which is an empty list if sockets share no state [drain.linger].
     #[arg(long, value_name = "DURATION")]
@@ -76,6 +80,9 @@ pub(super) fn load(arguments: StartArgs, check: Option<CheckRun>, overrides: &st
         sources.flags.push(Flag { name: "--replay", path: "replay.events", raw: Raw::List(arguments.replay) });
     }
     sources.flags.extend(arguments.linger.iter().map(|limit| commands::flag("--linger", "drain.linger", limit)));
+    if !arguments.route_by.is_empty() {
+        sources.flags.push(Flag { name: "--route-by", path: "workers.route_by", raw: Raw::List(arguments.route_by) });
+    }
     if arguments.balance {
         sources.flags.push(commands::flag("--balance", "cluster.balance", "even"));
     }

@@ -4,8 +4,10 @@ use serde::Serialize;
 
 use crate::{
     api::status::{StatusReport, workers::Worker},
+    logging::terminal::printable,
     metrics::ProblemKind,
     state::application::sharing::{AdapterUse, SharingReport},
+    worker::route::activity::{KeyCounts, RoutingReport},
 };
 
 /// The workers of a cluster in worker mode.
@@ -21,6 +23,8 @@ pub(super) struct Summary {
     moved: u64,
     /// Keys of `workers.route_by` that are open in more than one worker.
     split_keys: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    routing: Option<RoutingReport>,
     /// Why automatic rebalances have given up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unbalanced: Vec<String>,
@@ -70,6 +74,7 @@ impl Summary {
             held: nodes().map(|node| node.held).sum(),
             moved: nodes().map(|node| node.moved).sum(),
             split_keys: nodes().map(|node| node.split_keys).max().unwrap_or(0),
+            routing: report.routing(),
             unbalanced: nodes().filter_map(|node| node.unbalanced.clone()).collect(),
             nodes: report.nodes.len(),
         })
@@ -91,6 +96,8 @@ impl Summary {
             ));
         }
         lines.extend(self.workers.iter().filter_map(|it| Some(it.lingering?.describe(&it.id))));
+        lines.extend(self.workers.iter().filter_map(|it| Some(keys_line(&it.id, it.keys?))));
+        lines.extend(self.routing.iter().flat_map(RoutingReport::lines).map(|line| printable(line).to_string()));
         lines.extend(self.instances.iter().map(Instance::line));
         lines.extend(self.transport_lines());
         if self.held + self.moved > 0 {
@@ -109,6 +116,11 @@ impl Summary {
             over("tcp").filter(|_| quic > 0).map(|(id, nodes)| format!("  {id} uses TCP to {}", nodes.join(", ")));
         totals.into_iter().chain(exceptions).collect()
     }
+}
+
+fn keys_line(worker: &str, KeyCounts { open, idle, forgotten }: KeyCounts) -> String {
+    let forgotten = if forgotten > 0 { format!(", {forgotten} forgotten") } else { String::new() };
+    format!("keys of {worker}: {open} open, {idle} idle{forgotten}")
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ impl NodeConfig {
     /// - A limit that a stock server lacks applies only if it is configured.
     /// - Compression, header size, keep-alive and `serveClient` are the application's.
     /// - The application's adapter stays in use, unless `--adapter` selects another mode.
-    /// - Only this node's own processes serve the HTTP requests that it receives.
+    /// - Only this node's own processes serve the HTTP requests that it receives, except those with a routing key.
     /// - A Python application becomes a worker without code changes. An application that cannot be a worker serves as a
     ///   stock server.
     /// - The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.

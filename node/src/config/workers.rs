@@ -55,14 +55,19 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// The rule of `workers.route_by`, if it has one.
-    pub(crate) fn route_rule(&self) -> Option<&RouteBy> {
-        self.route_by.as_ref()?.first()
+    /// The rules of `workers.route_by`.
+    pub(crate) fn route_rules(&self) -> &[RouteBy] {
+        self.route_by.as_ref().map_or(&[], RouteRules::all)
     }
 
     /// Whether connections can have routing keys.
     pub(crate) fn has_keys(&self) -> bool {
-        self.route_rule().is_some()
+        !self.route_rules().is_empty()
+    }
+
+    /// Whether a connection can get a routing key after its handshake, and so may have to move to that key's worker.
+    pub(crate) fn has_late_keys(&self) -> bool {
+        self.route_rules().iter().any(RouteBy::reads_messages)
     }
 
     /// Whether `workers.history` matches a room.
@@ -131,13 +136,15 @@ mod tests {
     }
 
     #[test]
-    fn route_by_is_unset_empty_or_one_rule() {
+    fn route_by_is_unset_empty_or_has_rules() {
         for (value, is_set, has_keys) in [
             ("''", false, false),
             ("[]", true, false),
             ("'[]'", true, false),
             ("'query:game'", true, true),
             ("['query:game']", true, true),
+            ("'event:join[0], emit:made[0].id'", true, true),
+            ("'[event:join[0], emit:made[0].id]'", true, true),
         ] {
             let workers = loaded(&format!("workers = {{ enabled = true, route_by = {value} }}")).unwrap().workers;
             assert_eq!((workers.route_by.is_some(), workers.has_keys()), (is_set, has_keys), "{value}");
@@ -149,10 +156,10 @@ mod tests {
         for (text, problem) in [
             ("workers.route_by = 'namespace'", "\"workers.route_by\" has no effect"),
             ("workers = { enabled = true, route_by = 'query:' }", "needs \"query:NAME\""),
-            ("workers = { enabled = true, route_by = ',' }", "needs \"query:NAME\""),
+            ("workers = { enabled = true, route_by = ',' }", "needs a rule"),
             ("workers = { enabled = true, route_by = [''] }", "needs \"query:NAME\""),
-            ("workers = { enabled = true, route_by = ['query:a', 'namespace'] }", "at most one rule"),
-            ("workers = { enabled = true, route_by = 'query:a, namespace' }", "at most one rule"),
+            ("workers = { enabled = true, route_by = ['query:a', 'namespace'] }", "its single rule"),
+            ("workers = { enabled = true, route_by = 'query:a, namespace' }", "its single rule"),
             ("workers.serve_http = true", "\"workers.serve_http\" has no effect"),
             ("workers = { enabled = true, serve_http = true }\nserver.upstream = 'http://a'", "cannot both"),
             ("workers.history = ['a']", "\"workers.history\" has no effect"),

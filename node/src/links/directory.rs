@@ -25,7 +25,11 @@ use crate::{
         application::{lingering::LingeringReport, sharing::SharingReport},
         view::running_peers,
     },
-    worker::{link::Link, retained::Bases},
+    worker::{
+        link::Link,
+        retained::Bases,
+        route::activity::{KeyCounts, RoutingReport},
+    },
 };
 
 /// The kind of the mesh request.
@@ -42,6 +46,11 @@ pub(crate) struct WorkersReport {
 }
 
 impl WorkersReport {
+    /// The total of the nodes' reports on their rules of `workers.route_by`.
+    pub(crate) fn routing(&self) -> Option<RoutingReport> {
+        RoutingReport::sum(self.nodes.iter().filter_map(|node| node.routing.as_ref()))
+    }
+
     /// Describes the instances that miss broadcasts because of their adapter modes.
     pub(crate) fn mixed_modes(&self) -> Option<String> {
         let adapters = self.nodes.iter().filter_map(|it| Some((&*it.node, it.application.as_ref()?.adapter.as_ref()?)));
@@ -93,6 +102,9 @@ pub(crate) struct NodeWorkers {
     /// Keys of `workers.route_by` that the node has found open in more than one worker, and is repairing.
     #[serde(default)]
     pub(crate) split_keys: u64,
+    /// What the node's rules of `workers.route_by` have done. Absent without rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) routing: Option<RoutingReport>,
     /// Why the node admits no clients, if running workers have not linked to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<String>,
@@ -164,6 +176,9 @@ pub(crate) struct WorkerReport {
     /// instance reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lingering: Option<LingeringReport>,
+    /// Its keys of `workers.route_by`. Absent without rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keys: Option<KeyCounts>,
 }
 
 impl WorkerReport {
@@ -188,6 +203,7 @@ impl WorkerReport {
             wait_ms: link.is_probed().then(|| u64::try_from(link.wait().duration(now).as_millis()).unwrap_or(u64::MAX)),
             slow_event: link.wait().slow_event(now),
             lingering: node.application.lingering().report().remove(&hello.id),
+            keys: link.keys(),
             refusing: node.workers.refusals_of(link),
             position: (!link.is_silent()).then(|| link.visible()),
         }
@@ -209,6 +225,11 @@ pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
         split_keys: node.metrics.worker_keys_split.get().unsigned_abs(),
+        routing: node.workers.routing().activity().report(
+            settings.config.workers.route_rules(),
+            &node.metrics,
+            clock::now(),
+        ),
         waiting: node.health.missing_workers(),
         application: node.application.sharing().report(clock::now()),
         replay: settings.config.replay.events.clone(),

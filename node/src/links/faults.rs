@@ -2,6 +2,7 @@
 
 use super::batches::Batches;
 use crate::{
+    logging::log_limit::warn_limited,
     runtime::clock,
     state::NodeState,
     trace::{Kind, Note},
@@ -14,6 +15,17 @@ pub(super) fn record(node: &NodeState, link: &Link, timings: Timings, batches: &
         link.busy().add(time, clock::now());
         if !link.is_job() {
             node.metrics.recent.utilization.record(time.percent(), time.elapsed_ms.into(), clock::wall_ms());
+        }
+    }
+    if let Some(keys) = timings.keys() {
+        let forgotten = keys.forgotten.saturating_sub(link.keys().map_or(keys.forgotten, |known| known.forgotten));
+        link.set_keys(keys);
+        if forgotten > 0 && !link.is_foreign() {
+            node.metrics.worker_keys_forgotten.inc_by(forgotten);
+            warn_limited!(
+                worker = link.hello().name,
+                "a worker has forgotten its oldest idle keys of workers.route_by"
+            );
         }
     }
     if timings.is_probe_reply() {

@@ -97,6 +97,10 @@ pub(crate) async fn serve(
 
 /// Registers a link, unless its worker is refused.
 fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Result<Arc<Link>, End> {
+    if hello.keys.is_none() && context.settings().config.workers.has_late_keys() {
+        let why = "these rules of workers.route_by need a package newer than 0.8.0: upgrade starling-worker";
+        return Err((WorkerLinkEnd::Malformed, why.to_owned()));
+    }
     let (id, profile) = (hello.id.clone(), hello.profile.clone());
     let register = || {
         // Written directly, because other tasks can queue frames as soon as the link is registered.
@@ -223,6 +227,8 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "seen": true,
             "types": true,
             "values": true,
+            "keys": settings.config.workers.has_keys(),
+            "moves": settings.config.workers.has_late_keys(),
             "ping_ms": liveness::ping_interval(context, hello).as_millis(),
             "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,

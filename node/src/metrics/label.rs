@@ -56,8 +56,8 @@ pub(crate) use problems::ProblemKind;
 pub(crate) use relays::RelayCause;
 pub(crate) use upstream::UpstreamResult;
 pub(crate) use workers::{
-    ReplayResult, StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport,
-    WorkerWait,
+    KeyMove, ReplayResult, StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove,
+    WorkerTransport, WorkerWait,
 };
 
 label! {

@@ -208,7 +208,7 @@ async fn handle_request(
     let forwarded = match site.upstream {
         Some(upstream) => {
             let connections = visit.connections.get_or_init(|| upstream.connections(&settings.config, remote));
-            context.reloads.count_if_abandoned(Box::pin(upstream.forward(context, remote, connections, request))).await
+            context.reloads.count_if_abandoned(Box::pin(upstream.forward(shard, remote, connections, request))).await
         }
         None => Err((StatusCode::NOT_FOUND, "nothing is served at this path\n")),
     };

@@ -13,7 +13,7 @@
 
 pub(crate) mod edge;
 pub(crate) mod owner;
-mod relay;
+pub(super) mod relay;
 
 use std::time::Duration;
 

@@ -2,7 +2,8 @@
 //! `workers.serve_http` to a worker.
 //!
 //! `headers` rewrites both heads, `target` delivers the request, `upload` streams its body, and `tunnel` relays a
-//! WebSocket. `download` streams the response, and `timeouts` has the time limits.
+//! WebSocket. `download` streams the response, and `timeouts` has the time limits. `keys` finds the keys of
+//! `workers.route_by`, `address` the port of a worker, and `relay` reaches one of another instance.
 //!
 //! Invariants:
 //! - Bodies are streamed with backpressure. One that breaks off never looks complete to its receiver.
@@ -10,8 +11,11 @@
 //! - Without `server.upstream_pool`, a connection to the application serves only one client's connection.
 //! - A response has no time limit, because it may be a long poll or an event stream. It ends when its client leaves.
 
+mod address;
 mod download;
 mod headers;
+mod keys;
+pub(crate) mod relay;
 mod target;
 mod timeouts;
 mod tunnel;
@@ -20,6 +24,7 @@ mod upload;
 use std::{
     io,
     os::fd::{AsFd, AsRawFd},
+    rc::Rc,
 };
 
 use http::{Method, Request, Response, StatusCode, Version, header};
@@ -27,7 +32,10 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
-use self::target::{Target, Undelivered};
+use self::{
+    keys::RequestKeys,
+    target::{Delivered, Target, Undelivered},
+};
 pub(super) use self::{
     target::Connections,
     timeouts::{IdleLimits, suit_pages},
@@ -47,6 +55,7 @@ use crate::{
         streaming::{Origin, Stream},
     },
     runtime::{clock, pressure::Level},
+    shard::Shard,
     state::{NodeState, admission::AdmissionError},
 };
 
@@ -92,11 +101,12 @@ impl Upstream {
 
     pub(super) async fn forward(
         &self,
-        node: &NodeState,
+        shard: &Rc<Shard>,
         remote: RemoteAddr,
         connections: &Connections,
         mut request: Request<Incoming>,
     ) -> Result<Forwarded, Failure> {
+        let node: &NodeState = shard.context();
         let (settings, metrics) = (node.settings().clone(), &node.metrics);
         let refused = |failure: Failure| {
             metrics.upstream_requests.of(UpstreamResult::Refused).inc();
@@ -116,14 +126,15 @@ impl Upstream {
         let (mut head, body) = request.into_parts();
         let visitor = ClientInfo::of(remote, &head.headers, &settings.config.server.trusted_proxies);
         let is_last = !is_websocket && headers::is_last(head.version, &head.headers);
+        let keys = RequestKeys::of(shard, &mut head, is_websocket);
         headers::rewrite_request(&mut head, &visitor, &settings.config, is_websocket);
         if is_last && !connections.is_shared() && visitor.ends().is_none() {
             // The application then closes first, so that TIME_WAIT does not use up the node's ports.
             headers::set_last(&mut head.headers);
         }
         let (body, upload_failure) = upload::watch(body, timeouts::upload_pause(&settings.config));
-        let sent = self.target.deliver(node, &visitor, connections, Request::from_parts(head, body)).await;
-        let (mut response, mut at_worker) = match sent {
+        let sent = self.target.deliver(shard, &visitor, connections, &keys, Request::from_parts(head, body)).await;
+        let Delivered { mut response, mut worker, claim } = match sent {
             Ok(delivered) => delivered,
             Err(error) => {
                 if let Some(failure) = upload_failure.and_then(|mut reason| reason.try_recv().ok()) {
@@ -139,28 +150,32 @@ impl Upstream {
         };
         // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.
         let kind = response.headers().get(header::CONTENT_TYPE);
-        at_worker.take_if(|_| kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")));
+        worker.take_if(|_| kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")));
         let tunnel = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let client = upgrade.ok_or_else(|| failed(&"it replied 101 to a request for no upgrade"))?;
-            Some(Tunnel::new(client, hyper::upgrade::on(&mut response), Open::count(&metrics.upstream_websockets)))
+            Some(Tunnel::new(
+                client,
+                hyper::upgrade::on(&mut response),
+                Open::count(&metrics.upstream_websockets),
+                claim,
+            ))
         } else {
             None
         };
         metrics.upstream_requests.of(UpstreamResult::Answered).inc();
-        let closes =
-            tunnel.is_none() && remote.ends.is_some() && headers::is_last(response.version(), response.headers());
-        headers::replace_hop_by_hop(response.headers_mut(), tunnel.is_some());
-        if closes {
-            headers::set_last(response.headers_mut());
-        }
-        *response.version_mut() = Version::HTTP_11;
+        headers::rewrite_response(&mut response, remote.ends.is_some(), tunnel.is_some());
+        let sender = worker.as_ref().filter(|_| keys.reads_response()).map(|(link, _)| link.clone());
         let broken = move |error: io::Error| {
             // The body owns the guards, so the request counts as open until its end.
-            let _ = (&open, &at_worker);
+            let _ = (&open, &worker);
             warn_limited!(%error, "a response of the application broke off");
             error
         };
-        Ok(Forwarded::Response(response.map(|body| body.map_err(broken).boxed_unsync()), tunnel))
+        let mut response = response.map(|body| body.map_err(broken).boxed_unsync());
+        if let Some(link) = sender {
+            Box::pin(keys.take_from(shard, &link, &mut response)).await;
+        }
+        Ok(Forwarded::Response(response, tunnel))
     }
 
     fn admit(

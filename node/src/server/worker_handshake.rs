@@ -24,12 +24,18 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::{Label as _, RelayCause, WorkerHandshake},
     runtime::clock,
-    shard::{Shard, gateway::Gateway, session_moves::MOVE_TIMEOUT, workers::host::Host as _},
+    shard::{
+        Shard,
+        gateway::Gateway,
+        key_task,
+        session_moves::MOVE_TIMEOUT,
+        workers::{clients::handshakes::Wanted, host::Host as _},
+    },
     state::admission::NewSession,
     trace::{Actor, Cause},
     worker::{
         ConnId,
-        route::RouteKey,
+        route::rules::{Matches, Rules},
         verdict::{Acceptance, Verdict},
     },
 };
@@ -75,6 +81,15 @@ impl Offer {
         new_session.worker = Some(self.conn);
     }
 
+    /// Gives the worker the keys after the first, unless other workers have them.
+    async fn add_further_keys(&self, keys: &Matches<'_>) {
+        for further in keys.iter().skip(1) {
+            if let Some(link) = self.shard.with(|gateway| gateway.handshakes().link_of(self.conn)) {
+                Box::pin(key_task::add_further(&self.shard, &link, further.key, "")).await;
+            }
+        }
+    }
+
     /// The connection, once its session has been opened.
     pub(super) fn connection(&self) -> Option<ConnKey> {
         self.shard.with(|gateway| gateway.workers().connections.key_of(self.conn))
@@ -114,8 +129,9 @@ pub(super) async fn offer<B>(
     if !is_upgrade(request.headers()) {
         await_old_connection(shard, client).await;
     }
-    let route = route_key(&settings.config, request);
-    warn_if_no_keys(shard, &settings.config, route);
+    let keys = Rules::of(&settings.config).in_handshake(request.uri(), request.headers());
+    let wanted = wanted_worker(shard, client, &keys);
+    note_keys(shard, &settings.config, &keys);
     let is_old = new_session.legacy_query.is_some();
     let mut deadline = clock::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
@@ -126,8 +142,9 @@ pub(super) async fn offer<B>(
             }
             description
         };
-        let begin =
-            |is_overdue| shard.with(|gateway| gateway.handshakes().begin(description, route, is_overdue, clock::now()));
+        let begin = |is_overdue| {
+            shard.with(|gateway| gateway.handshakes().begin(description, &wanted, is_overdue, clock::now()))
+        };
         let (conn, verdict) = until_offered(shard, &mut deadline, begin).await.map_err(|error| {
             match error {
                 WaitError::Rate => note_deferred(shard, client),
@@ -143,6 +160,7 @@ pub(super) async fn offer<B>(
             }
             Ok(Ok(Verdict::Accept(acceptance))) => {
                 count(WorkerHandshake::Accepted);
+                offer.add_further_keys(&keys).await;
                 offer.assign(new_session, request, &acceptance);
                 return Ok(Some((offer, acceptance)));
             }
@@ -189,8 +207,10 @@ pub(super) async fn repeat<B>(
         (description["compare"], description["repeated"]) = (true.into(), true.into());
         description
     };
+    let wanted =
+        wanted_worker(shard, client, &Rules::of(&settings.config).in_handshake(request.uri(), request.headers()));
     let begin = |gateway: &mut Gateway| {
-        let begun = gateway.handshakes().begin(description, route_key(&settings.config, request), false, now);
+        let begun = gateway.handshakes().begin(description, &wanted, false, now);
         begun.inspect(|(conn, _)| gateway.handshakes().mark_repeated(*conn))
     };
     let begun = is_ready(shard.context(), now).then(|| shard.with(begin));
@@ -217,18 +237,30 @@ async fn await_old_connection(shard: &Shard, client: &ClientInfo) {
     }
 }
 
-fn route_key<B>(config: &NodeConfig, request: &Request<B>) -> Option<RouteKey> {
-    config.workers.route_rule().and_then(|by| RouteKey::of_request(by, request))
+fn wanted_worker(shard: &Shard, client: &ClientInfo, keys: &Matches<'_>) -> Wanted {
+    let context = shard.context();
+    match keys.first() {
+        Some(first) => Wanted::Key(first.key, first.rule),
+        None if context.settings().config.workers.has_late_keys() => {
+            context.workers.routing().expected().take(client.address, clock::now()).map_or(Wanted::Any, Wanted::Worker)
+        }
+        None => Wanted::Any,
+    }
 }
 
-fn warn_if_no_keys(shard: &Shard, config: &NodeConfig, route: Option<RouteKey>) {
-    if let Some(by) = config.workers.route_rule().filter(|by| **by != RouteBy::Namespace)
-        && shard.context().workers.key_check().is_never_found(route)
+/// Counts a handshake's keys, and warns if the rules seem to find none.
+fn note_keys(shard: &Shard, config: &NodeConfig, keys: &Matches<'_>) {
+    let rules = config.workers.route_rules();
+    let routing = shard.context().workers.routing();
+    routing.activity().count(keys);
+    if !rules.is_empty()
+        && rules.iter().all(RouteBy::reads_handshakes)
+        && routing.key_check().is_never_found(keys.first().map(|first| first.key))
     {
         tracing::warn!(
             "workers.route_by routes nothing so far, because no handshake has had {:?}: compare the name and its letter \
              case with what your clients send in their first request",
-            by.to_string()
+            Vec::from_iter(rules.iter().map(RouteBy::to_string)).join(" or ")
         );
     }
 }

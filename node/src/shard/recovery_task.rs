@@ -69,6 +69,7 @@ fn in_time<T>(step: impl Future<Output = T>) -> impl Future<Output = Result<T, R
 async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Result<(), RecoveryResult> {
     claimant.check_token()?;
     let (records, record) = in_time(Records::find(shard, claimant, target)).await??;
+    in_time(target.follow(&record)).await??;
     let proof = in_time(check(claimant, &record, target)).await?.map_err(|credential| {
         shard.context().metrics.recovery_mismatches.of(credential).inc();
         records.note_request(&record, Some(credential));

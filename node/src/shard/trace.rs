@@ -83,10 +83,11 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    pub(crate) fn moved(&self, key: ConnKey, worker: &str) {
+    pub(crate) fn moved(&self, key: ConnKey, worker: &str, is_for_key: bool) {
         let Some(connection) = self.clients.get(key) else { return };
+        let text = format!("to the worker {worker}{}", if is_for_key { ", which has its key" } else { "" });
         for socket in &connection.sockets {
-            self.add(Note::new(Kind::Move, connection.subject(Some(socket)), &format!("to the worker {worker}")));
+            self.add(Note::new(Kind::Move, connection.subject(Some(socket)), &text));
         }
     }
 

@@ -26,6 +26,7 @@ use super::{
     link::{Link, LinkId},
     memberships::Memberships,
     room_index::Wildcard,
+    route::RouteKey,
     values::Write,
     verdict::Verdict,
 };
@@ -58,6 +59,8 @@ pub(crate) enum WorkerMessage {
     /// Requests the keys that the shard's connections have at these workers.
     ListKeys(Vec<LinkId>, mpsc::UnboundedSender<Holdings>),
     Census(Arc<Census>),
+    /// The worker with this id has made a key, so the connections that have only named it elsewhere give it up.
+    GiveUpKey(RouteKey, String),
     /// Requests a count of the shard's sockets and of the rooms that they are in.
     CountMemberships(mpsc::UnboundedSender<Memberships>),
     /// Events that another node has sent to these sockets may be lost.
@@ -183,6 +186,15 @@ impl Shared {
             Shared::Marker(publish) => &publish.broadcast.target.rooms,
             Shared::Bulk(bulk) => &bulk.target.rooms,
             Shared::Sync(_) | Shared::Stop(_) => &[],
+        }
+    }
+
+    /// The event that it delivers.
+    pub(crate) fn broadcast(&self) -> Option<&Broadcast> {
+        match self {
+            Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. } => Some(broadcast),
+            Shared::Marker(publish) => Some(&publish.broadcast),
+            Shared::Bulk(_) | Shared::Sync(_) | Shared::Stop(_) => None,
         }
     }
 

@@ -159,13 +159,16 @@ pub(crate) enum HandoverReply {
     Claimed { conn: ConnId, key: RouteKey, granted: bool },
     Vacated { request: VacateId, highest: u64 },
     Kept { request: VacateId },
+    Contested { request: VacateId },
 }
 
 impl HandoverReply {
     pub(crate) fn shard(&self) -> usize {
         match self {
             HandoverReply::Tried { conn, .. } | HandoverReply::Claimed { conn, .. } => conn.shard(),
-            HandoverReply::Vacated { request, .. } | HandoverReply::Kept { request } => request.shard(),
+            HandoverReply::Vacated { request, .. }
+            | HandoverReply::Kept { request }
+            | HandoverReply::Contested { request } => request.shard(),
         }
     }
 }
@@ -221,6 +224,9 @@ pub(crate) struct Hello {
     /// Whether the worker distinguishes the room named by the number 7 from the room named by the string "7". If so,
     /// frames about its sockets include the type of each room name.
     pub(crate) types: bool,
+    /// The number of routing keys that it has. Absent if it neither remembers idle keys, nor sends `CONTESTED`, nor
+    /// takes `UNCLAIM` and `RELEASE_FOR_KEY`, as in 0.8.0.
+    pub(crate) keys: Option<u64>,
     /// The last publish before this link.
     pub(crate) number: u64,
     /// The worker's connections outlive it, and it accepts those of others.

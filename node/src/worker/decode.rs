@@ -141,7 +141,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         91 => Command::Position(fields.u64()?),
         93 => Command::Park { namespace: fields.namespace()?, socket: fields.str()?, park: park(fields)? },
         94 => Command::Evicted { request: fields.u32()? },
-        95..=98 => Command::Handover(handover(kind, fields)?),
+        95..=98 | 127 => Command::Handover(handover(kind, fields)?),
         102 | 103 => {
             let kind = if kind == 102 { QueryKind::Count } else { QueryKind::List };
             Command::Query(Query { request: fields.u32()?, kind, scope: fields.json()? })
@@ -237,7 +237,8 @@ fn handover(kind: u8, fields: &mut Fields) -> Result<HandoverReply, FieldError> 
             HandoverReply::Claimed { conn, key, granted: fields.u8()? == 1 }
         }
         97 => HandoverReply::Vacated { request: VacateId(fields.u32()?), highest: fields.u64()? },
-        _ => HandoverReply::Kept { request: VacateId(fields.u32()?) },
+        98 => HandoverReply::Kept { request: VacateId(fields.u32()?) },
+        _ => HandoverReply::Contested { request: VacateId(fields.u32()?) },
     })
 }
 

@@ -37,9 +37,11 @@ pub(crate) enum Event<'a> {
     Error(&'a str),
     Restore(ConnId, &'a Restore<'a>),
     Release { conn: ConnId, timeout: Duration, optional: bool },
+    ReleaseForKey { conn: ConnId, timeout: Duration, left: &'a [ByteString] },
     Evict { request: u32, namespace: &'a str, socket: &'a str, claim: u64 },
     Moved { conn: ConnId, pending: bool, ended: &'a [ByteString], reason: &'a str },
     Claim { conn: ConnId, key: RouteKey, namespace: &'a str },
+    Unclaim(ConnId, RouteKey),
     Vacate(VacateId, RouteKey),
     Grant(RouteKey, u64),
     Locate(VacateId, RouteKey),
@@ -121,9 +123,8 @@ impl Event<'_> {
                 .names(rooms)
                 .bytes(state)
                 .packet(connect),
-            Event::Release { conn, timeout, optional } => {
-                frame.kind(20).u64(conn.0).u32(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)).flag(optional)
-            }
+            Event::Release { conn, timeout, optional } => frame.kind(20).u64(conn.0).millis(timeout).flag(optional),
+            Event::ReleaseForKey { conn, timeout, left } => frame.kind(51).u64(conn.0).millis(timeout).names(left),
             Event::Evict { request, namespace, socket, claim } => {
                 frame.kind(21).u32(request).str(namespace).str(socket).u64(claim)
             }
@@ -131,6 +132,7 @@ impl Event<'_> {
                 frame.kind(22).u64(conn.0).flag(pending).names(ended).str(reason)
             }
             Event::Claim { conn, key, namespace } => frame.kind(23).u64(conn.0).str(&key.to_string()).str(namespace),
+            Event::Unclaim(conn, key) => frame.kind(52).u64(conn.0).str(&key.to_string()),
             Event::Vacate(request, key) => frame.kind(24).u32(request.0).str(&key.to_string()),
             Event::Locate(request, key) => frame.kind(26).u32(request.0).str(&key.to_string()),
             Event::Grant(key, number) => frame.kind(25).str(&key.to_string()).u64(number),
@@ -183,6 +185,10 @@ impl Writer<'_> {
 
     pub(super) fn str(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
+    }
+
+    fn millis(&mut self, time: Duration) -> &mut Self {
+        self.u32(u32::try_from(time.as_millis()).unwrap_or(u32::MAX))
     }
 
     fn json(&mut self, json: &Value) -> &mut Self {

@@ -35,6 +35,7 @@ use super::{
     output::Output,
     profile::Profile,
     progress::Progress,
+    route::activity::KeyCounts,
 };
 use crate::metrics::WorkerLinkEnd;
 
@@ -73,6 +74,9 @@ pub(crate) struct Link {
     wait: Wait,
     duty: Duty,
     profile: Mutex<Option<Profile>>,
+    keys: Mutex<Option<KeyCounts>>,
+    /// The node that supervises a foreign worker and relays its pages, once that is known. `None` if no node does.
+    page_relay: OnceLock<Option<mesh::NodeId>>,
     /// The numbers of the last `EVICT` and of the last `EVICTED`.
     evict: AtomicU32,
     evicted: watch::Sender<u32>,
@@ -292,6 +296,19 @@ impl Link {
         Some((self.hello.addresses?.0, port).into())
     }
 
+    pub(crate) fn page_relay(&self) -> &OnceLock<Option<mesh::NodeId>> {
+        &self.page_relay
+    }
+
+    /// The worker's routing keys, once it has reported them.
+    pub(crate) fn keys(&self) -> Option<KeyCounts> {
+        *self.keys.lock()
+    }
+
+    pub(crate) fn set_keys(&self, keys: KeyCounts) {
+        *self.keys.lock() = Some(keys);
+    }
+
     pub(crate) fn silence(&self) -> &Silence {
         &self.silence
     }
@@ -337,10 +354,15 @@ impl Link {
         self.duty.is_serving()
     }
 
-    /// Whether this worker keeps a routing key (`workers.route_by`) that it serves, even if the key now hashes to
-    /// another worker. Adding a worker thus moves no client. A standby worker keeps no keys.
+    /// Whether this worker keeps the routing keys (`workers.route_by`) that it has. Adding a worker thus moves no
+    /// client. A standby worker keeps no keys.
     pub(crate) fn keeps_keys(&self) -> bool {
         self.takes_clients() && !self.hello.standby
+    }
+
+    /// Whether it may also get a routing key that no worker has.
+    pub(crate) fn takes_new_keys(&self) -> bool {
+        self.keeps_keys() && !self.lingers()
     }
 
     /// Whether the worker has stopped serving clients, so that its remaining ones must be moved or closed. An
@@ -349,7 +371,7 @@ impl Link {
         !self.is_serving() && self.read_profile(Profile::has_closed_server) != Some(true)
     }
 
-    /// Whether the worker belongs to another instance. It then gets no pages, and clients only by `workers.route_by`.
+    /// Whether the worker belongs to another instance. It then gets pages and clients only by `workers.route_by`.
     pub(crate) fn is_foreign(&self) -> bool {
         self.duty.is_foreign()
     }

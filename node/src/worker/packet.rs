@@ -78,7 +78,16 @@ impl Packet {
 
     /// The ack id of an event that requests an ack.
     pub(crate) fn requested_ack(&self) -> Option<u64> {
-        self.body()[..self.ack_digits()].parse().ok().filter(|_| self.kind == Kind::Event)
+        self.ack_id().filter(|_| self.kind == Kind::Event)
+    }
+
+    pub(crate) fn ack_id(&self) -> Option<u64> {
+        self.body()[..self.ack_digits()].parse().ok()
+    }
+
+    /// The JSON, without the ack id.
+    pub(crate) fn json(&self) -> &str {
+        &self.body()[self.ack_digits()..]
     }
 
     fn ack_digits(&self) -> usize {

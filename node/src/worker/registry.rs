@@ -31,7 +31,7 @@ use super::{
     reports::Reports,
     retained::RetainedNames,
     room_index::RoomIndex,
-    route::KeyCheck,
+    route::Routing,
     tails::Tails,
     values::Values,
 };
@@ -64,7 +64,7 @@ pub(crate) struct Registry {
     uses_presence: AtomicBool,
     emitted: Inbox,
     reconnects: Reconnects,
-    key_check: KeyCheck,
+    routing: Routing,
     pacing: Pacing,
     admissions: Totals,
     external: External,
@@ -178,8 +178,8 @@ impl Registry {
         &self.pacing
     }
 
-    pub(crate) fn key_check(&self) -> &KeyCheck {
-        &self.key_check
+    pub(crate) fn routing(&self) -> &Routing {
+        &self.routing
     }
 
     pub(crate) fn reconnects(&self) -> &Reconnects {

@@ -1,7 +1,6 @@
 //! The worker for a routing key, by rendezvous hashing.
 //!
-//! Invariant: the result depends only on the key and on the workers' ids. So all nodes agree, and a worker that comes or
-//! goes moves only its own keys.
+//! Invariant: the result depends only on the key and on the workers' ids and states, so all nodes agree.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -14,8 +13,9 @@ pub(crate) fn worker<'a>(key: RouteKey, links: impl Iterator<Item = &'a Arc<Link
     links.filter(|link| link.takes_clients() && !link.lingers()).max_by_key(|link| rank(key, link))
 }
 
-/// The worker with the highest rank has the key. Among standbys that is the one which gets all other clients too.
+/// The worker with the highest rank gets a new key, and wins over a simultaneous claim. Among standbys that is the one
+/// which gets all other clients too.
 pub(crate) fn rank(key: RouteKey, link: &Link) -> impl Ord {
     let Hello { id, standby, .. } = link.hello();
-    ((!standby).then(|| key.weight(id)), Reverse(id.as_str()))
+    (!link.lingers(), (!standby).then(|| key.weight(id)), Reverse(id.as_str()))
 }

@@ -1,4 +1,16 @@
-//! The keys of `workers.route_by`.
+//! The keys of `workers.route_by`, and the state about them that a node's threads share.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `rules` | Finds the keys in requests, packets and responses |
+//! | `hints` | Which worker had each key last |
+//! | `expected` | The clients that reconnect after a refused move |
+//! | `activity` | The matches, moves and faults that `starling status` shows |
+
+pub(crate) mod activity;
+pub(crate) mod expected;
+pub(crate) mod hints;
+pub(crate) mod rules;
 
 use std::{
     fmt,
@@ -6,18 +18,48 @@ use std::{
     sync::atomic::{AtomicU8, Ordering::Relaxed},
 };
 
-use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::config::route_by::RouteBy;
+use self::{activity::Activity, expected::Expected, hints::Hints};
 
 /// The node warns that `workers.route_by` may be wrong if this many of its first handshakes all lack a routing key. A
 /// single one proves little, because it may come from a page that needs no key, such as a lobby.
 const MISSES_TO_WARN: u8 = 3;
 
+/// The namespace of a `CLAIM` for a request, or for a search for the key's worker. The worker forgets a key that has had
+/// only such claims before any other.
+pub(crate) const LOOKUP: &str = "lookup";
+
+/// A node's state for `workers.route_by`.
+#[derive(Debug, Default)]
+pub(crate) struct Routing {
+    hints: Hints,
+    expected: Expected,
+    activity: Activity,
+    key_check: KeyCheck,
+}
+
+impl Routing {
+    pub(crate) fn hints(&self) -> &Hints {
+        &self.hints
+    }
+
+    pub(crate) fn expected(&self) -> &Expected {
+        &self.expected
+    }
+
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    pub(crate) fn key_check(&self) -> &KeyCheck {
+        &self.key_check
+    }
+}
+
 /// The hash of the value that `workers.route_by` names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RouteKey(NonZeroU64);
 
 impl RouteKey {
@@ -28,28 +70,6 @@ impl RouteKey {
     /// Reads a key as it is displayed.
     pub(crate) fn parse(text: &str) -> Option<RouteKey> {
         NonZeroU64::new(u64::from_str_radix(text, 16).ok()?).map(RouteKey)
-    }
-
-    /// The routing key of a handshake, if it has one. If the configured query parameter or cookie is missing, its name
-    /// in lower case is tried too.
-    pub(crate) fn of_request<B>(by: &RouteBy, request: &Request<B>) -> Option<RouteKey> {
-        match by {
-            RouteBy::Query(name) => {
-                let pairs: Vec<(String, String)> = serde_urlencoded::from_str(request.uri().query()?).ok()?;
-                let find = |name: &str| pairs.iter().find(|(key, _)| key == name);
-                find(name).or_else(|| find(&name.to_ascii_lowercase())).map(|(_, value)| RouteKey::of(value.as_bytes()))
-            }
-            RouteBy::Cookie(name) => {
-                let find = |name: &str| {
-                    let lines = request.headers().get_all(header::COOKIE).iter();
-                    let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-                    pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
-                };
-                find(name).or_else(|| find(&name.to_ascii_lowercase())).map(RouteKey::of)
-            }
-            RouteBy::Header(name) => request.headers().get(name).map(|value| RouteKey::of(value.as_bytes())),
-            RouteBy::Namespace => None,
-        }
     }
 
     /// A hash of the key and a worker's id.
@@ -84,18 +104,6 @@ impl KeyCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_exact_name_is_preferred_to_its_lower_case() {
-        let key = |by: RouteBy, query: &str, cookie: &str| {
-            RouteKey::of_request(&by, &Request::get(format!("/?{query}")).header("cookie", cookie).body(()).unwrap())
-        };
-        for (sent, expected) in [("roomid=a&roomId=b", Some("b")), ("roomid=a", Some("a")), ("ROOMID=a", None)] {
-            let expected = expected.map(|value| RouteKey::of(value.as_bytes()));
-            assert_eq!(key(RouteBy::Query("roomId".into()), sent, ""), expected);
-            assert_eq!(key(RouteBy::Cookie("roomId".into()), "", &sent.replace('&', "; ")), expected);
-        }
-    }
 
     #[test]
     fn missing_keys_are_reported_once_and_only_if_no_handshake_has_had_one() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{calls::CallCounts, exception::Exception};
+use super::{calls::CallCounts, exception::Exception, route::activity::KeyCounts};
 use crate::metrics::{Durations, Metrics};
 
 #[derive(Debug, Default, Deserialize)]
@@ -25,6 +25,7 @@ pub(crate) struct Timings {
     exception: Option<Box<Exception>>,
     /// Whether this frame is the worker's reply to a `PROBE`, with which the node measures the queueing delay.
     probed: bool,
+    keys: Option<KeyCounts>,
 }
 
 /// How long a worker's event loop was busy during the period of one report, and the length of that period.
@@ -44,6 +45,10 @@ impl BusyTime {
 impl Timings {
     pub(crate) fn is_probe_reply(&self) -> bool {
         self.probed
+    }
+
+    pub(crate) fn keys(&self) -> Option<KeyCounts> {
+        self.keys
     }
 
     pub(crate) fn busy_time(&self) -> Option<BusyTime> {

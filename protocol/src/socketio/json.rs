@@ -235,6 +235,7 @@ impl<'a> Walker<'a> {
 }
 
 /// A position in JSON text. It makes progress on any input and stops at the end.
+#[derive(Clone)]
 pub(super) struct Cursor<'a> {
     rest: &'a str,
 }
@@ -261,7 +262,29 @@ impl<'a> Cursor<'a> {
         self.advance(self.rest.ceil_char_boundary(end.max(1)))
     }
 
+    /// Consumes one value of any kind and depth.
+    pub(super) fn skip_value(&mut self) {
+        if !matches!(self.peek(), Some(b'[' | b'{')) {
+            self.scalar();
+            return;
+        }
+        let mut rest = self.rest.as_bytes();
+        let mut depth = 0_usize;
+        while let [byte, tail @ ..] = rest {
+            rest = tail;
+            match byte {
+                b'"' => rest = &rest[string_end(rest)..],
+                b'[' | b'{' => depth += 1,
+                b']' | b'}' if depth == 1 => break,
+                b']' | b'}' => depth -= 1,
+                _ => {}
+            }
+        }
+        self.advance(self.rest.len() - rest.len());
+    }
+
     /// Consumes `token` if it is next.
+    #[inline]
     pub(super) fn eat(&mut self, token: &str) -> bool {
         self.peek();
         let rest = self.rest.strip_prefix(token);

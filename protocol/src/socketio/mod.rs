@@ -12,6 +12,7 @@ mod encoded;
 mod json;
 mod legacy;
 mod msgpack;
+mod select;
 
 use std::borrow::Cow;
 
@@ -25,6 +26,7 @@ pub use self::{
     encoded::{Encoded, OpenEvent, Parser, TranscodeError, transcode},
     json::{JsonError, Placeholder, placeholders},
     msgpack::{Broadcast, MsgPackError, Question},
+    select::{Step, select},
 };
 
 /// The default namespace, which is omitted on the wire.

@@ -24,6 +24,7 @@ import { credentialsOf, type Seeds } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
 import { bootId } from "./link/machine.js";
+import { onTick } from "./link/ticks.js";
 import { codecOf } from "./parser.js";
 import { checkedIdentity } from "./presence/identities.js";
 import { Queries } from "./presence/queries.js";
@@ -73,7 +74,7 @@ export class Worker implements Starling {
   readonly #queries: Queries;
   readonly #statuses: Statuses;
   readonly #sessions: Sessions;
-  readonly #releaser: Releaser | undefined;
+  readonly #releaser: Releaser;
   readonly #profiler: Profiler;
   readonly #endings: Endings;
   readonly #closer: Closer;
@@ -81,8 +82,10 @@ export class Worker implements Starling {
   readonly #keys = new Keys();
   readonly #scopes = new Scopes();
   readonly #recover: boolean;
+  readonly #resume: boolean;
   readonly #reportedDifferences = new Set<string>();
   #settings: NodeSettings | undefined;
+  #stopKeyReports: (() => void) | undefined;
 
   /** Takes over the server's engine and adapter at once, so the application may go on before the links are open. */
   constructor(io: Server, seeds: Seeds, options: StarlingOptions) {
@@ -104,10 +107,11 @@ export class Worker implements Starling {
       removed: (connection) => keys.finish(connection),
       closed: () => (this.#servers.canPause ? soon(() => this.#profiler.update()) : void this.#closer.unlink()),
     }));
-    const [recover, resume] = [(this.#recover = Boolean(options.recover)), Boolean(options.resume)];
+    const [recover, resume] = [(this.#recover = Boolean(options.recover)), (this.#resume = Boolean(options.resume))];
     const { rules } = broadcaster;
     const sessions = (this.#sessions = new Sessions({ cluster, engine, hasRecovery, resume, rules, report }));
-    const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, sessions.held, flush) : undefined);
+    this.#releaser = new Releaser(engine, sessions, flush);
+    const releaser = resume ? this.#releaser : undefined;
     this.#endings = new Endings(engine, sessions, recover);
     this.#history = new History(cluster, broadcaster, sessions, codec, report);
     this.#queries = new Queries(cluster);
@@ -116,6 +120,7 @@ export class Worker implements Starling {
     const stop = () => {
       stopProbe();
       profiler.stop();
+      this.#stopKeyReports?.();
       servers.endPause();
     };
     const closer = (this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop }));
@@ -237,19 +242,14 @@ export class Worker implements Starling {
     this.#engine.stopping = isOn || this.#closer.isClosing;
   }
 
-  /** Sets whether a key of `workers.route_by` stays with this worker for a while after its last connection. */
-  keepKeys(isOn: boolean): void {
-    this.#keys.keep(isOn);
-  }
-
   /** Sets whether this worker gets only the clients whose `workers.route_by` key it already holds. */
   linger(isOn: boolean): void {
     this.#profiler.linger(isOn);
   }
 
-  /** How many connections and `workers.route_by` keys this worker has, on all nodes. */
+  /** How many connections and open `workers.route_by` keys this worker has, on all nodes. */
   get load(): [clients: number, keys: number] {
-    return [this.#engine.clientsCount, this.#keys.count];
+    return [this.#engine.clientsCount, this.#keys.open];
   }
 
   /** Limits operations to this worker's clients, unless a session that recovers on another worker would miss them. */
@@ -262,12 +262,12 @@ export class Worker implements Starling {
    * process and its replacement, so they all reconnect at once, as they do when a stock server stops.
    */
   get #defaultWindow(): number {
-    return !this.#releaser && this.#peers.count <= 1 ? 0 : CLOSE_WINDOW_MS;
+    return !this.#resume && this.#peers.count <= 1 ? 0 : CLOSE_WINDOW_MS;
   }
 
   /** Resolves when the nodes have all output, so that the process can exit, to the HTTP server's error, if any. */
   async #closeServer(close: Server["close"]): Promise<Error | undefined> {
-    if (this.#releaser) {
+    if (this.#resume) {
       await this.close();
     } else if (this.#recover) {
       this.#endings.shutDown();
@@ -296,14 +296,15 @@ export class Worker implements Starling {
         const duration = optionsOf(this.#io).connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
           profile: this.#profiler.profile,
-          resume: Boolean(this.#releaser),
+          resume: this.#resume,
+          keys: this.#keys.size,
           recover: this.#recover,
           recovery_ms: this.#sessions.hasRecovery ? Math.max(1, milliseconds(duration)) : 0,
         };
         return { id: this.id, name, machine: bootId(), window: WINDOW, standby, number: this.#broadcaster.number, ...features };
       },
       linked: (link) => {
-        if (this.#releaser && !this.#sessions.hasRecovery)
+        if (this.#resume && !this.#sessions.hasRecovery)
           link.sendEmit = (frame) => this.#cluster.sendEmit(link, frame);
         this.#closer.linked(link);
         this.#servers.linked(link);
@@ -313,6 +314,11 @@ export class Worker implements Starling {
         link.startTimings();
         this.#sessions.held.addLink(link);
         this.#settings = settings;
+        link.movesSockets = Boolean(settings.moves);
+        if (settings.keys) {
+          this.#keys.addLink(link);
+          this.#stopKeyReports ??= onTick(() => this.#keys.report());
+        }
         this.#broadcaster.rules.set(link.name, settings);
         if (settings.replay.events.length + settings.replay.retain.length > 0) observeHandlers();
         this.#migration.active = Boolean(settings.redis);
@@ -333,8 +339,8 @@ export class Worker implements Starling {
       closed: (link) => {
         this.#broadcaster.linksChanged();
         this.#engine.removeAll(link, "transport close");
-        this.#keys.withdrawAll(link);
-        if (!link.wasEnded) this.#releaser?.departures.linkLost(link);
+        this.#keys.removeLink(link);
+        if (!link.wasEnded) this.#releaser.departures.linkLost(link);
       },
     };
   }
@@ -353,12 +359,14 @@ export class Worker implements Starling {
       this.#openConnection(link, frame.conn, frame.handshake);
     } else if (frame.kind === "claim") {
       this.#keys.claim(link, frame.conn, frame.key, frame.namespace);
+    } else if (frame.kind === "unclaim") {
+      this.#keys.unclaim(link, frame.conn, frame.key);
     } else if (frame.kind === "moved") {
-      this.#releaser?.departures.moved(link, frame);
+      this.#releaser.departures.moved(link, frame);
     } else {
       const connection = this.#engine.find(link, frame.conn);
       if (connection?.mustWait("packet" in frame ? frame.packet : undefined)) return false;
-      if (frame.kind === "closed") this.#releaser?.departures.closed(link, frame.conn);
+      if (frame.kind === "closed") this.#releaser.departures.closed(link, frame.conn);
       if (connection) connection.inScope(() => this.#apply(connection, frame));
       else if (frame.kind === "closed") this.#keys.withdraw(link, frame.conn);
     }
@@ -372,7 +380,7 @@ export class Worker implements Starling {
     this.#keys.withdraw(link, conn);
   }
 
-  #apply(connection: Connection, frame: Exclude<ConnectionFrame, { kind: "open" | "claim" | "moved" }>): void {
+  #apply(connection: Connection, frame: Exclude<ConnectionFrame, { kind: "open" | "claim" | "unclaim" | "moved" }>): void {
     switch (frame.kind) {
       case "data":
         return connection.receive(frame.packet);
@@ -383,7 +391,7 @@ export class Worker implements Starling {
       case "verify":
         return connection.verify(frame.namespace, frame.id, frame.packet);
       case "release":
-        return void this.#releaser?.release(connection, frame.timeout, frame.optional).catch(rethrow);
+        return void this.#releaser.release(connection, frame).catch(rethrow);
       case "pong":
         for (const socket of connection.sockets) this.#sessions.held.confirm(socket);
         return connection.pong();

@@ -21,6 +21,7 @@ use crate::{
     metrics::{Label as _, ProblemKind as Kind},
     state::{distance, health::Check},
     worker::link::wait,
+    worker::route::activity::RoutingReport,
 };
 
 /// One thing that is wrong with a cluster.
@@ -66,6 +67,7 @@ impl Severity {
             | Kind::LinkDown
             | Kind::NodeSilent
             | Kind::SplitKeys
+            | Kind::KeyCollision
             | Kind::MixedAdapters
             | Kind::WorkerRefusing
             | Kind::WorkerOverloaded
@@ -79,6 +81,8 @@ impl Severity {
             | Kind::WorkerSlow
             | Kind::Unbalanced
             | Kind::FurtherServer
+            | Kind::MovesRefused
+            | Kind::SocketsAlternate
             | Kind::WorkerCrash
             | Kind::InstanceLost
             | Kind::Exception => Severity::Warning,
@@ -122,6 +126,9 @@ pub(crate) fn list(facts: &Facts) -> Vec<Problem> {
         let text = format!("keys of workers.route_by are open in more than one worker: {keys}");
         problems.push(Problem::new(Kind::SplitKeys, None, text));
     }
+    problems.extend(
+        workers.routing().iter().flat_map(RoutingReport::problems).map(|(kind, text)| Problem::new(kind, None, text)),
+    );
     problems.extend(workers.mixed_modes().map(|text| Problem::new(Kind::MixedAdapters, None, text)));
     problems.extend(Worker::all(workers).iter().flat_map(of_worker));
     problems.extend(of_safety(cluster, problems.iter().any(Problem::is_failure)));

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::Serialize;
 
-use crate::{links::directory::WorkersReport, state::application::lingering::LingeringReport};
+use crate::{
+    links::directory::WorkersReport, state::application::lingering::LingeringReport, worker::route::activity::KeyCounts,
+};
 
 /// The status of one worker, merged from the reports of all nodes that it is linked to.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -31,6 +33,8 @@ pub(crate) struct Worker {
     pub(crate) slow_event: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lingering: Option<LingeringReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keys: Option<KeyCounts>,
 }
 
 impl Worker {
@@ -51,6 +55,7 @@ impl Worker {
             worker.wait_ms = worker.wait_ms.max(link.wait_ms);
             worker.slow_event = worker.slow_event.take().or_else(|| link.slow_event.clone());
             worker.lingering = worker.lingering.or(link.lingering);
+            worker.keys = worker.keys.or(link.keys);
             worker.connections += link.connections;
             if let Some(refused) = link.refusing {
                 *worker.refusing.get_or_insert(0) += u64::from(refused);

@@ -36,9 +36,11 @@ use crate::{
         Shard,
         context::Context,
         gateway::Task,
+        key_task,
         message::{AdminMessage, Message},
         recovery_task,
         transport::poll_reply::PollReply,
+        workers::clients::handshakes::Wanted,
         workers::host::Host as _,
     },
     state::{Mesh, admission, health::Condition, simulated_stream::Transit},
@@ -169,6 +171,8 @@ async fn turns(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
         for task in shard.turn(now) {
             if let Task::Recover(claimant) = task {
                 shard.spawn(recovery_task::run(shard.clone(), claimant));
+            } else if let Task::Keys(job) = task {
+                shard.spawn(key_task::run(shard.clone(), job));
             } else if let Task::Fetch { read, from, request } = task {
                 shard.spawn(shard_thread::fetch(shard.clone(), read, from, request));
             } else {
@@ -186,8 +190,9 @@ async fn turns(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
 /// Offers a handshake to the workers until one accepts it, or the client gives up.
 async fn handshake(shard: Rc<Shard>, route: Option<RouteKey>, mut to: oneshot::Sender<PollReply>) {
     shard.context().workers.completed().await;
+    let wanted = route.map_or(Wanted::Any, |route| Wanted::Key(route, 0));
     while !to.is_closed() {
-        let offer = shard.with(|it| it.handshakes().begin(|| json!({}), route, false, clock::now()));
+        let offer = shard.with(|it| it.handshakes().begin(|| json!({}), &wanted, false, clock::now()));
         let Some((conn, verdict)) = offer else {
             sleep(Duration::from_millis(100)).await;
             continue;

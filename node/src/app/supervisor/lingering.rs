@@ -184,14 +184,14 @@ fn has_ready_peer(node: &Context) -> bool {
 }
 
 /// Waits until a lingering process or instance should stop, and returns the reason. That is when `period` ends, or when
-/// `load` has reported no client for `EMPTY_TIME` and the workers hold no routing key (`workers.route_by`).
+/// `load` has reported no client and no open routing key (`workers.route_by`) for `EMPTY_TIME`.
 async fn until_over(period: &Period, mut load: impl FnMut() -> Load) -> &'static str {
     let mut used_at = Instant::now();
     while !period.left().is_zero() {
         let Load { clients, keys } = load();
-        if clients > 0 {
+        if clients > 0 || keys > 0 {
             used_at = Instant::now();
-        } else if keys == 0 && used_at.elapsed() >= EMPTY_TIME {
+        } else if used_at.elapsed() >= EMPTY_TIME {
             return "it has no clients";
         }
         sleep(CHECK_INTERVAL).await;

@@ -19,6 +19,7 @@ label! {
         LinkDown = "link_down", "The queried node has no link to a peer.";
         NodeSilent = "node_silent", "A node did not reply in time.";
         SplitKeys = "split_keys", "Keys of `workers.route_by` are open in more than one worker.";
+        KeyCollision = "key_collision", "A worker has recently made a key of `workers.route_by` that another had open.";
         MixedAdapters = "mixed_adapters", "One instance keeps its adapter while another ignores it.";
         WorkerRefusing = "worker_refusing", "A worker refuses every new client.";
         WorkerOverloaded = "worker_overloaded", "Packets wait more than 10 s for a worker.";
@@ -30,6 +31,8 @@ label! {
         WorkerSlow = "worker_slow", "A worker misses its pings, or accepts no more packets.";
         Unbalanced = "unbalanced", "An automatic rebalance has given up.";
         FurtherServer = "further_server", "The application has a further Socket.IO server, which stays a stock server.";
+        MovesRefused = "moves_refused", "A worker has recently refused a socket that moved to it for a key.";
+        SocketsAlternate = "sockets_alternate", "A socket has recently moved back and forth between workers.";
         WorkerCrash = "worker_crash", "A worker has recently crashed, hung or become unreachable.";
         InstanceLost = "instance_lost", "An instance has recently crashed or become unreachable.";
         Exception = "exception", "A handler has recently raised an exception.";

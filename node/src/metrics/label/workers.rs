@@ -63,6 +63,16 @@ label! {
 }
 
 label! {
+    /// How the move of a connection to the worker of its routing key ended. Unless it moved, the node closed its
+    /// transport.
+    KeyMove as "result" {
+        Moved = "moved", "The key's worker has the connection.";
+        Refused = "refused", "The middleware of the key's worker refused the connection.";
+        Failed = "failed", "No worker could take the key or the connection in time.";
+    }
+}
+
+label! {
     /// How an `online` or `offline` event ended. Unless it was handled, the node sends the user's status again.
     StatusResult as "result" {
         Handled = "handled", "The worker's handlers succeeded.";

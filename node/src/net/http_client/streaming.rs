@@ -7,13 +7,15 @@
 use std::{io, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use http::{HeaderValue, Request, Response, Uri, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::{
     body::{Body, Incoming},
     client::conn::http1,
 };
-use tokio::task::spawn_local;
+use hyper_util::rt::TokioIo;
+use tokio::{io::DuplexStream, task::spawn_local};
 use tower_service::Service as _;
 
 use super::{
@@ -59,7 +61,24 @@ pub(crate) enum Destination {
     Origin(Rc<Uri>),
     /// Without TLS.
     Address(SocketAddr),
+    Relayed(Relayed),
 }
+
+/// A server to which the caller opens the connections.
+#[derive(Clone)]
+pub(crate) struct Relayed {
+    /// Equal for the same server.
+    pub(crate) id: u64,
+    pub(crate) connect: Rc<dyn Fn() -> LocalBoxFuture<'static, io::Result<DuplexStream>>>,
+}
+
+impl PartialEq for Relayed {
+    fn eq(&self, other: &Relayed) -> bool {
+        self.id == other.id
+    }
+}
+
+impl Eq for Relayed {}
 
 impl Destination {
     fn uri(&self) -> Uri {
@@ -67,6 +86,7 @@ impl Destination {
             Destination::Origin(uri) => Uri::clone(uri),
             // The connector refuses the default, which has no host.
             Destination::Address(address) => format!("http://{address}").parse().unwrap_or_default(),
+            Destination::Relayed(_) => Uri::from_static("http://localhost"),
         }
     }
 
@@ -156,10 +176,25 @@ impl StreamingClient {
         to: Destination,
         request: Request<Stream>,
     ) -> Result<Response<Incoming>, Unanswered> {
-        let stream = match Connector::clone(&self.connector).call(to.uri()).await {
-            Ok(stream) => stream,
-            Err(error) => return Err((HttpError::Unreachable(Cause::of(&*error)), Some(Box::new(request)))),
-        };
+        let unreachable = |cause, request| Err((HttpError::Unreachable(cause), Some(Box::new(request))));
+        if let Destination::Relayed(Relayed { connect, .. }) = &to {
+            return match connect().await {
+                Ok(stream) => self.send_on(TokioIo::new(stream), to, request).await,
+                Err(error) => unreachable(Cause::of(&error), request),
+            };
+        }
+        match Connector::clone(&self.connector).call(to.uri()).await {
+            Ok(stream) => self.send_on(stream, to, request).await,
+            Err(error) => unreachable(Cause::of(&*error), request),
+        }
+    }
+
+    async fn send_on(
+        &self,
+        stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
+        to: Destination,
+        request: Request<Stream>,
+    ) -> Result<Response<Incoming>, Unanswered> {
         let (mut http, opened) = (http1::Builder::new(), clock::now());
         http.preserve_header_case(self.is_verbatim);
         let handshake = http.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX).handshake(stream);

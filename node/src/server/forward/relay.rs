@@ -71,7 +71,7 @@ async fn copy(from: &Pipe, to: &Pipe) -> Result<(), PipeError> {
 }
 
 /// Relays bytes until both directions have ended or either fails.
-pub(super) async fn run(pipe: &Pipe, socket: impl AsyncRead + AsyncWrite) {
+pub(in crate::server) async fn run(pipe: &Pipe, socket: impl AsyncRead + AsyncWrite) {
     let (mut read, mut write) = tokio::io::split(socket);
     // The pipe's flow control window bounds this channel.
     let (queue, mut queued) = mpsc::unbounded_channel();

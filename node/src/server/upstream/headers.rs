@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, io::Write, mem};
 
-use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, Version, header, request};
 use smallvec::SmallVec;
 
 use crate::{
@@ -55,6 +55,17 @@ pub(super) fn rewrite_request(head: &mut request::Parts, client: &ClientInfo, co
     headers.remove(header::EXPECT);
     forwarding_headers::rewrite(headers, client, config);
     headers.append(LOOP, HeaderValue::from_static(OWN_NAME));
+}
+
+/// Turns the head of the application's response into that for the client. After an unchanged request (`is_verbatim`),
+/// the client's connection ends with the application's.
+pub(super) fn rewrite_response<B>(response: &mut Response<B>, is_verbatim: bool, is_websocket: bool) {
+    let closes = !is_websocket && is_verbatim && is_last(response.version(), response.headers());
+    replace_hop_by_hop(response.headers_mut(), is_websocket);
+    if closes {
+        set_last(response.headers_mut());
+    }
+    *response.version_mut() = Version::HTTP_11;
 }
 
 /// Whether the connection ends with this request or response.
@@ -112,7 +123,7 @@ fn peer_value(client: &ClientInfo, token: PeerToken) -> Option<HeaderValue> {
 }
 
 /// Removes the headers of the previous connection, and adds those that a WebSocket handshake needs on the next.
-pub(super) fn replace_hop_by_hop(headers: &mut HeaderMap, is_websocket: bool) {
+fn replace_hop_by_hop(headers: &mut HeaderMap, is_websocket: bool) {
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }

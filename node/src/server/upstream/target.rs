@@ -4,12 +4,14 @@
 //! - A request is offered again only after a failed connect, so none that may have had an effect is repeated.
 //! - Requests wait only during the first `server.upstream_wait` of an outage, or for the new process of
 //!   `starling restart`. Later ones fail at once.
-//! - A visitor that has its own connection to a worker stays with that worker, for as long as that one is ready.
+//! - A request with a key of `workers.route_by` goes only to that key's worker. Otherwise, a visitor that has its own
+//!   connection to a worker stays with that worker, for as long as that one is ready.
 //! - A worker is reached only at the address from which it has linked, and never at one of this node's own ports.
 
 use std::{
     cell::Cell,
     net::SocketAddr,
+    rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -19,18 +21,23 @@ use tokio::time::sleep;
 
 use super::{
     Open,
+    address::address_of,
     download::{CUT, Download},
     headers::PeerHeader,
+    keys::RequestKeys,
+    relay,
 };
 use crate::{
-    config::Server,
-    logging::log_limit::warn_limited,
     net::http_client::{
         HttpError,
         streaming::{Destination, Origin, Stream, StreamingClient},
     },
     runtime::clock,
     server::remote_addr::ClientInfo,
+    shard::{
+        Shard,
+        key_task::{Claim, NotFound},
+    },
     state::NodeState,
     worker::{
         link::{Link, LinkId},
@@ -84,10 +91,18 @@ pub(super) enum Undelivered {
     Cut,
     #[error("no worker serves HTTP (workers.serve_http)")]
     NoWorker,
+    #[error("the worker of its key of workers.route_by is unreachable")]
+    KeyUnreachable,
 }
 
-/// A response, and its unit of the worker's open requests.
-pub(super) type Delivered = (Response<Download>, Option<Open>);
+/// The application's response.
+pub(super) struct Delivered {
+    pub(super) response: Response<Download>,
+    /// Its worker, with its unit of that worker's open requests.
+    pub(super) worker: Option<(Arc<Link>, Open)>,
+    /// The worker's claim for the request's key.
+    pub(super) claim: Option<Claim>,
+}
 
 /// The server that gets a request.
 struct Choice {
@@ -121,16 +136,22 @@ impl Target {
     /// Sends a request, and waits while the application is unreachable.
     pub(super) async fn deliver(
         &self,
-        node: &NodeState,
+        shard: &Rc<Shard>,
         visitor: &ClientInfo,
         connections: &Connections,
+        keys: &RequestKeys,
         mut request: Request<Stream>,
     ) -> Result<Delivered, Undelivered> {
+        let node: &NodeState = shard.context();
         let (wait, mut pause) = (node.settings().config.server.upstream_wait, PAUSE_MIN);
         let deadline = clock::now() + wait;
         loop {
             let (mut unreachable, mut reason) = (Vec::new(), None);
-            while let Some(Choice { to, link, token }) = self.choose(node, connections, &unreachable) {
+            let (mut keyed, claim) =
+                if keys.is_empty() { None } else { Box::pin(choose_by_key(shard, keys)).await? }.unzip();
+            while let Some(Choice { to, link, token }) =
+                keyed.take().or_else(|| self.choose(node, connections, &unreachable))
+            {
                 connections.peer_header.set(request.headers_mut(), visitor, token, &node.settings().config);
                 let open = link.as_ref().map(|link| Open::count(link.page_requests()));
                 let (sending, cut) = (connections.client.send(to, request), link.as_deref().map(Link::pages_cut));
@@ -141,14 +162,18 @@ impl Target {
                 match sent {
                     Ok(response) => {
                         self.outage.set(None);
-                        return Ok((response.map(|body| Download::new(body, cut)), open));
+                        let response = response.map(|body| Download::new(body, cut));
+                        return Ok(Delivered { response, worker: link.zip(open), claim });
                     }
                     Err((error, Some(unsent))) => (reason, request) = (Some(error), *unsent),
                     Err((error, None)) => return Err(Undelivered::Http(error)),
                 }
-                let Some(link) = link.filter(|_| clock::now() < deadline || wait.is_zero()) else { break };
+                let Some(link) = link.filter(|_| claim.is_none() && (clock::now() < deadline || wait.is_zero())) else {
+                    break;
+                };
                 unreachable.push(link.id());
             }
+            drop(claim);
             let now = clock::now();
             let is_late = now >= deadline.min(self.note_failure(now) + wait) && !node.reloads.is_restarting();
             let is_bypassed = node.application.bypasses_node(&node.settings().config);
@@ -202,13 +227,19 @@ impl Target {
     }
 }
 
-/// Where a worker serves HTTP. Forwarding to this node's admin port would open it to every visitor.
-fn address_of(link: &Link, server: &Server) -> Option<SocketAddr> {
-    let (address, (_, local)) = (link.http_address()?, link.hello().addresses?);
-    let is_local = address.ip().is_loopback() || address.ip() == local;
-    if is_local && [server.listen.port(), server.admin_listen.port()].contains(&address.port()) {
-        warn_limited!(%address, "a worker gets no HTTP requests, because its http_port is a port of this node");
-        return None;
-    }
-    Some(address)
+/// The worker of a request's key. `None` if there is no worker, or it has no pages that this node could reach.
+async fn choose_by_key(shard: &Rc<Shard>, keys: &RequestKeys) -> Result<Option<(Choice, Claim)>, Undelivered> {
+    let claim = match keys.claim(shard).await {
+        Ok(claim) => claim,
+        Err(NotFound::NoWorker) => return Ok(None),
+        Err(NotFound::Unreachable) => return Err(Undelivered::KeyUnreachable),
+    };
+    let link = claim.link().clone();
+    let to = if link.is_foreign() {
+        relay::destination(shard, &link).await.map_err(|_| Undelivered::KeyUnreachable)?
+    } else {
+        address_of(&link, &shard.context().settings().config.server).map(Destination::Address)
+    };
+    let token = link.read_profile(Profile::peer_token).flatten();
+    Ok(to.map(|to| (Choice { to, link: Some(link), token }, claim)))
 }

@@ -11,6 +11,7 @@ use tokio::{
 };
 
 use super::Open;
+use crate::shard::key_task::Claim;
 
 /// How long one direction may continue after the other has ended.
 const LINGER: Duration = Duration::from_secs(5);
@@ -20,11 +21,13 @@ pub(in crate::server) struct Tunnel {
     client: OnUpgrade,
     application: OnUpgrade,
     _open: Open,
+    /// The worker keeps the key of `workers.route_by` open for as long as the WebSocket is.
+    _claim: Option<Claim>,
 }
 
 impl Tunnel {
-    pub(super) fn new(client: OnUpgrade, application: OnUpgrade, open: Open) -> Tunnel {
-        Tunnel { client, application, _open: open }
+    pub(super) fn new(client: OnUpgrade, application: OnUpgrade, open: Open, claim: Option<Claim>) -> Tunnel {
+        Tunnel { client, application, _open: open, _claim: claim }
     }
 
     /// Relays until one side closes.

@@ -192,6 +192,16 @@ impl ClientLimiter {
         Some(input)
     }
 
+    /// Takes the acks out of the queue.
+    pub(crate) fn take_acks(&mut self) -> Vec<Input> {
+        let Some(backlog) = self.backlog_mut() else { return Vec::new() };
+        let is_ack = |input: &Input| matches!(input, Input::Packet(Packet::Ack { .. }));
+        let (acks, others): (Vec<_>, Vec<_>) = backlog.queue.drain(..).partition(is_ack);
+        backlog.queue = others.into();
+        backlog.weight -= acks.iter().map(Input::weight).sum::<usize>();
+        acks
+    }
+
     /// Returns input to the front of the queue, until `resume_at`.
     pub(crate) fn postpone(&mut self, input: Input, resume_at: Instant) {
         if let Some(backlog) = self.backlog_mut() {

@@ -21,6 +21,7 @@ use crate::{
         message::Message,
         recovery::Claimant,
         transport::forwarded::Forwarded,
+        workers::host::KeyJob,
     },
 };
 
@@ -39,6 +40,8 @@ pub(crate) enum Task {
     DisconnectForwarded(Sid),
     /// Recovers a session.
     Recover(Claimant),
+    /// Waits for routing keys.
+    Keys(KeyJob),
     /// Serves a client request that another node forwarded.
     Serve(Forwarded),
     /// Reads frames from this WebSocket until it closes.

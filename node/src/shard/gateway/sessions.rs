@@ -36,6 +36,7 @@ use crate::{
         message::reply,
         transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
         workers::moves::mover,
+        workers::moves::router::Router,
     },
     state::admission::NewSession,
     trace::{Actor, Cause},
@@ -316,7 +317,10 @@ impl Gateway {
             None => input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now),
             Some(resume_at) => Err(resume_at),
         };
-        let Err(resume_at) = charged else { return self.dispatch(key, input, now) };
+        let Err(resume_at) = charged.and_then(|()| self.route(key, &input, now)) else {
+            return self.dispatch(key, input, now);
+        };
+        let Some(connection) = self.clients.get_mut(key) else { return };
         match connection.limiter.enqueue(&self.env.settings.client_limits, input, resume_at) {
             Ok(()) => connection.apply_backpressure(),
             Err(Flood) => self.close(key, CloseReason::RateLimited, now),
@@ -340,10 +344,11 @@ impl Gateway {
             } else {
                 input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now)
             };
-            let Err(resume_at) = charged else {
+            let Err(resume_at) = charged.and_then(|()| self.route(key, &input, now)) else {
                 self.dispatch(key, input, now);
                 continue;
             };
+            let Some(connection) = self.clients.get_mut(key) else { return };
             connection.limiter.postpone(input, resume_at);
             if lingers.is_none_or(|(_, until)| now < until) {
                 return connection.apply_backpressure();
@@ -358,7 +363,16 @@ impl Gateway {
         }
     }
 
-    fn dispatch(&mut self, key: ConnKey, input: Input, now: Instant) {
+    /// Applies the rules of `workers.route_by`. If the input must wait for the worker of its key, fails with the time at
+    /// which to try it again.
+    fn route(&mut self, key: ConnKey, input: &Input, now: Instant) -> Result<(), Instant> {
+        match input {
+            Input::Packet(packet) if self.workers.reads_packets() => Router::new(self, now).check_input(key, packet),
+            Input::Packet(_) | Input::Raw(_) => Ok(()),
+        }
+    }
+
+    pub(super) fn dispatch(&mut self, key: ConnKey, input: Input, now: Instant) {
         match input {
             Input::Packet(packet) => {
                 self.clients.traced().probe(key).inspect(|probe| probe.show_received(&packet));

@@ -33,7 +33,7 @@ use crate::{
         socket_ref::{Requester, SocketRef},
         trace::Tracer,
         workers::{
-            host::{Host, Parts},
+            host::{Host, KeyJob, Parts},
             ordering::{storage::Request, subscription::Subscription, value_writes::ValueRequest},
             sockets::{membership::Membership, retainer},
             state::Workers,
@@ -146,6 +146,12 @@ impl Host for Gateway {
         self.clients.arm_timer(&self.env, key);
     }
 
+    fn pass_queued_acks(&mut self, key: ConnKey, now: Instant) {
+        for ack in self.clients.get_mut(key).map(|connection| connection.limiter.take_acks()).unwrap_or_default() {
+            self.dispatch(key, ack, now);
+        }
+    }
+
     fn complete_node_ack(&mut self, key: ConnKey, namespace: &str, id: u64, args: &Args, now: Instant) -> bool {
         let Some(expected) = self.acks.take(key, namespace, id) else { return false };
         self.complete_ack(expected, Ok(args.clone()), now);
@@ -154,6 +160,10 @@ impl Host for Gateway {
 
     fn spawn_recovery(&mut self, claimant: Claimant) {
         self.outgoing.spawn(Task::Recover(claimant));
+    }
+
+    fn spawn_key_job(&mut self, job: KeyJob) {
+        self.outgoing.spawn(Task::Keys(job));
     }
 
     fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused) {

@@ -16,7 +16,7 @@ use crate::{
     },
     policy::recovery::RECORD_TTL,
     runtime::clock,
-    worker::journal::Park,
+    worker::{journal::Park, route::RouteKey},
 };
 
 /// The most checkpoints of a trail. A client that lacks events from before the oldest does not recover.
@@ -137,6 +137,9 @@ pub(crate) struct Trail {
     changed_us: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     presumed_end: Option<Box<PresumedEnd>>,
+    /// The routing key (`workers.route_by`) that an event has given the socket's connection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<RouteKey>,
     /// When the session was last recovered. Its client may not have received the replay yet.
     #[serde(skip)]
     recovered_us: u64,
@@ -188,6 +191,14 @@ impl Trail {
 
     pub(crate) fn save(&mut self, state: Bytes) {
         self.state = state;
+    }
+
+    pub(crate) fn key(&self) -> Option<RouteKey> {
+        self.key
+    }
+
+    pub(crate) fn set_key(&mut self, key: Option<RouteKey>) {
+        self.key = key;
     }
 
     pub(crate) fn count_change(&mut self) {

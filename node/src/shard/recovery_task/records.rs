@@ -32,6 +32,10 @@ pub(super) trait Target {
     fn check(&self) -> Result<()>;
     /// Whether the socket of a session is known to be disconnected, although its record does not state that.
     fn has_ended(&self, record: &Record) -> bool;
+    /// Takes the client's connection to where its session must go on. A move cancels this attempt, and begins another.
+    async fn follow(&self, _record: &Record) -> Result<()> {
+        Ok(())
+    }
     /// The client's user, if the application can find one before the client has a session.
     async fn find_user(&self) -> Option<ByteString> {
         None

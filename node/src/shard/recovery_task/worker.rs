@@ -30,12 +30,13 @@ use crate::{
     shard::{
         Shard,
         gateway::Gateway,
+        key_task,
         recovery::{
             self, CANCELLED, Claimant, Fence, MISSED_MAX, Positions, Record,
             missed::{ClaimedSession, Entries, Replay},
         },
         workers::{
-            clients::sessions::Taken,
+            clients::{connections::Role, sessions::Taken},
             recovery::{
                 journals,
                 reporting::{self, Search},
@@ -43,7 +44,11 @@ use crate::{
             },
         },
     },
-    worker::journal::{Excerpt, Park},
+    worker::{
+        journal::{Excerpt, Park},
+        link::Link,
+        route::rules::Match,
+    },
 };
 
 /// How long the socket's old worker, and then its old node, may take to report its final state.
@@ -65,6 +70,18 @@ impl Target for Worker<'_> {
 
     fn has_ended(&self, record: &Record) -> bool {
         self.session(record.clone()).and_then(|claimed| self.is_parked(&claimed)) == Ok(true)
+    }
+
+    async fn follow(&self, record: &Record) -> Result<()> {
+        let connection = self.claimant.socket.key;
+        if self.shard.context().settings().config.workers.has_late_keys()
+            && let Some(key) = record.trail.as_ref().and_then(|trail| trail.key())
+            && let Some(link) = self.with(|restorer| restorer.link_without_key(connection))
+        {
+            let found = Match { rule: 0, key, text: "".into() };
+            key_task::follow(self.shard, connection, &link, &found, Role::Session).await;
+        }
+        self.check()
     }
 
     async fn find_user(&self) -> Option<ByteString> {
@@ -133,7 +150,7 @@ impl<'a> Worker<'a> {
             links = vec![owner.clone()];
         } else {
             // A worker also parks a socket when its link breaks, and the socket's node then moves it to any other.
-            links.retain(|it| claimed.live_at().is_some() && it.hello().resume && !it.silence().has_missed_ping());
+            links.retain(|it| claimed.live_at().is_some() && self.takes_sockets(it) && !it.silence().has_missed_ping());
         }
         let evictions = links.iter().map(|link| link.evict(&query.namespace, &query.socket, claim));
         // A worker that does not reply is treated as one that has crashed.
@@ -145,10 +162,15 @@ impl<'a> Worker<'a> {
     /// that changes the socket, its `PARK` ends the recovered session.
     fn watch_for_move(&self, claimed: &ClaimedSession, entries: &Entries) -> Result<()> {
         let workers = &self.shard.context().workers;
-        let may_move = claimed.live_at().is_some() && workers.links().iter().any(|link| link.hello().resume);
+        let may_move = claimed.live_at().is_some() && workers.links().iter().any(|link| self.takes_sockets(link));
         let Some((entry, park)) = claimed.park(entries.values()).filter(|_| may_move) else { return Ok(()) };
         workers.reports().note_used(entry.source, &claimed.query().socket, park, clock::wall_us());
         claimed.check_owner(&self.local(claimed)?)
+    }
+
+    /// Whether a node can move a connected socket to this worker.
+    fn takes_sockets(&self, link: &Link) -> bool {
+        link.hello().resume || self.shard.context().settings().config.workers.has_late_keys()
     }
 
     /// A session that disconnected before this time is not recovered.

@@ -10,13 +10,15 @@
 //! | `reconnects` | Which sockets belong to a client that has reconnected |
 //! | `resume` | The connections that move between workers |
 //! | `claims` | The connections that wait until no other worker has their key of `workers.route_by` |
+//! | `recent_takes` | The keys that workers have just made, or have failed to get |
 //! | `sessions` | The sessions that the cluster holds for the workers' sockets |
 
-pub(super) mod claims;
-pub(super) mod connections;
-pub(super) mod handshakes;
+pub(crate) mod claims;
+pub(crate) mod connections;
+pub(crate) mod handshakes;
 pub(super) mod peers;
 pub(super) mod recent_leaves;
+pub(super) mod recent_takes;
 pub(super) mod reconnects;
 pub(super) mod resume;
 pub(crate) mod sessions;

@@ -13,7 +13,7 @@ use super::{
     executor::Executor,
     host::{Host, Parts},
     memberships,
-    moves::{balancer::Balancer, handover, mover::Mover},
+    moves::{balancer::Balancer, handover, mover::Mover, router::Router},
     ordering::{
         operation::{Operation, Step},
         order::Pick,
@@ -65,6 +65,7 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::ListKeys(links, to) => _ = to.send(handover::list_keys(self.gateway.workers(), &links)),
             WorkerMessage::Census(census) => handover::handle_census(self.gateway, census, self.now),
+            WorkerMessage::GiveUpKey(key, maker) => handover::give_up_unused(self.gateway, key, &maker, self.now),
             WorkerMessage::CountMemberships(to) => _ = to.send(memberships::count(self.gateway)),
             WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
             WorkerMessage::Checked => self.gateway.workers_mut().order.handle_tick(self.now),
@@ -109,6 +110,7 @@ impl<'a, G: Host> Driver<'a, G> {
         received.link(link.clone(), shard);
         self.gateway.workers_mut().interest.greet(&link);
         self.gateway.workers_mut().order.link(link.clone());
+        handover::revoke_regranted(self.gateway.workers_mut(), &link);
         self.gateway.workers_mut().peers.insert(link);
         Balancer::new(self.gateway, self.now).note_workers_changed();
     }
@@ -132,18 +134,7 @@ impl<'a, G: Host> Driver<'a, G> {
         let (source, request) = (link.hello().source(), |id, share| Request { link: link.clone(), id, _share: share });
         match input {
             Input::Verdict(conn, verdict) => self.receive_verdict(link, conn, *verdict),
-            Input::Handover(HandoverReply::Tried { conn, accepted }) => {
-                Balancer::new(self.gateway, self.now).handle_tried(link.id(), conn, accepted);
-            }
-            Input::Handover(HandoverReply::Claimed { conn, key, granted }) => {
-                self.gateway.workers_mut().connections.claims_mut().handle_claimed(link.id(), conn, key, granted);
-            }
-            Input::Handover(HandoverReply::Kept { request }) => {
-                self.gateway.workers_mut().connections.claims_mut().handle_kept(link.id(), request);
-            }
-            Input::Handover(HandoverReply::Vacated { request, highest }) => {
-                self.gateway.workers_mut().connections.claims_mut().handle_vacated(link.id(), request, highest);
-            }
+            Input::Handover(reply) => self.receive_handover(link.id(), &reply),
             Input::Handled(handled) => {
                 let Parts { fanout, online, .. } = self.gateway.parts();
                 online.note_handled(fanout.env, link, &handled, self.now);
@@ -182,6 +173,12 @@ impl<'a, G: Host> Driver<'a, G> {
                         return;
                     }
                 }
+                if self.gateway.workers().reads_packets()
+                    && let Some(broadcast) = shared.broadcast()
+                    && let Some(wait) = Router::new(self.gateway, self.now).check_broadcast(link, broadcast)
+                {
+                    self.schedule(link, wait, Some(lease));
+                }
                 self.schedule(link, Step::Shared(shared), Some(lease));
             }
             Input::Submit { request: id, publish, share } => {
@@ -194,6 +191,19 @@ impl<'a, G: Host> Driver<'a, G> {
             Input::Read { request: id, namespace, room, range, share } => {
                 let page = storage::page(self.gateway.env(), &namespace, &room, &range);
                 self.gateway.read(request(id, share), page);
+            }
+        }
+    }
+
+    fn receive_handover(&mut self, link: LinkId, reply: &HandoverReply) {
+        let claims = self.gateway.workers_mut().connections.claims_mut();
+        match *reply {
+            HandoverReply::Claimed { conn, key, granted } => claims.handle_claimed(link, conn, key, granted),
+            HandoverReply::Kept { request } => claims.handle_kept(link, request),
+            HandoverReply::Contested { request } => claims.handle_contested(link, request),
+            HandoverReply::Vacated { request, highest } => claims.handle_vacated(link, request, highest),
+            HandoverReply::Tried { conn, accepted } => {
+                Balancer::new(self.gateway, self.now).handle_tried(link, conn, accepted)
             }
         }
     }
@@ -221,6 +231,11 @@ impl<'a, G: Host> Driver<'a, G> {
             return;
         };
         announcer::before_action(self.gateway, key, &action, self.now);
+        if self.gateway.workers().reads_packets()
+            && let Some(wait) = Router::new(self.gateway, self.now).check_action(link, key, &action)
+        {
+            self.schedule(link, wait, Some(lease));
+        }
         let wait = match (&action, &share) {
             (Action::JoinHistory { namespace, room, .. }, Some(share)) => {
                 Some(Step::AwaitJoin { key, room: room_key(namespace, room), join: Arc::downgrade(share) })

@@ -77,7 +77,7 @@ impl<G: Host> Executor<'_, G> {
             Step::Shared(Shared::Stop(end)) => self.begin_closing(end.saturating_duration_since(self.now)),
             Step::Sync { key, reply } => self.gateway.workers_mut().newcomers.reply(key, reply),
             // These only had to wait.
-            Step::AwaitJoin { .. } | Step::Shared(Shared::Sync(_)) => {}
+            Step::AwaitJoin { .. } | Step::AwaitKeys { .. } | Step::Shared(Shared::Sync(_)) => {}
         }
     }
 

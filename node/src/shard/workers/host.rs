@@ -2,7 +2,7 @@
 //!
 //! This is a trait because the calls go both ways: closing a connection also ends its state in worker mode.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use bytestring::ByteString;
 use mesh::{
@@ -15,7 +15,7 @@ use protocol::{
 };
 
 use super::{
-    clients::handshakes::Handshaker,
+    clients::{connections::Role, handshakes::Handshaker},
     delivery::{Delivery, selection::Selector},
     ordering::{
         operation::Recipients, order::Order, storage::Request, subscription::Subscription, value_writes::ValueRequest,
@@ -38,6 +38,7 @@ use crate::{
         socket_ref::SocketRef,
         trace::Tracer,
     },
+    worker::{link::Link, route::rules::Match},
 };
 
 /// The components of a shard that worker mode changes directly.
@@ -45,6 +46,15 @@ pub(crate) struct Parts<'a> {
     pub(crate) fanout: Fanout<'a>,
     pub(crate) workers: &'a mut Workers,
     pub(crate) online: &'a mut Online,
+}
+
+/// A wait for routing keys, which `shard::key_task` runs.
+#[derive(Debug)]
+pub(crate) enum KeyJob {
+    /// A client, whose worker is at `link`, has named a key that its connection lacks.
+    Named { connection: ConnKey, link: Arc<Link>, found: Match<'static>, role: Role },
+    /// A worker is sending new keys, to one connection or in a broadcast. That output waits until `taking` is dropped.
+    Made { link: Arc<Link>, connection: Option<ConnKey>, found: Vec<Match<'static>>, taking: Arc<()> },
 }
 
 /// The gateway. The methods from `handle_packet` to `close_gracefully` may call back into worker mode.
@@ -87,10 +97,13 @@ pub(crate) trait Host {
     fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant);
     /// Processes the connection's queued input, and schedules its next timeout.
     fn resume_input(&mut self, key: ConnKey, now: Instant);
+    /// Passes on the acks in a connection's queued input, for which its worker may wait before it gives it up.
+    fn pass_queued_acks(&mut self, key: ConnKey, now: Instant);
     /// Takes a client's ack if the node itself has requested it, and returns whether it did.
     fn complete_node_ack(&mut self, key: ConnKey, namespace: &str, id: u64, args: &Args, now: Instant) -> bool;
     /// Starts the task that prepares the recovery of a session.
     fn spawn_recovery(&mut self, claimant: Claimant);
+    fn spawn_key_job(&mut self, job: KeyJob);
     /// Refuses a CONNECT. The connection stays open.
     fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused);
     /// Sets the user of a socket. It changes no room.

@@ -13,6 +13,7 @@ use super::{
         handshakes::Handshakes,
         peers::Peers,
         recent_leaves::RecentLeaves,
+        recent_takes::RecentTakes,
         resume::{Balance, Evacuations},
         sessions::Sessions,
     },
@@ -59,7 +60,9 @@ pub(crate) struct Workers {
     pub(super) waits: JoinWaits,
     pub(super) value_writes: ValueWrites,
     pub(super) recent_leaves: RecentLeaves,
+    pub(crate) takes: RecentTakes,
     enabled: bool,
+    reads_packets: bool,
     has_had_listeners: bool,
     /// This shard's part of the gauge of held connections.
     reported_held: i64,
@@ -70,8 +73,9 @@ impl Workers {
     pub(crate) fn new(env: &Env) -> Workers {
         Workers {
             enabled: env.settings.config.workers.enabled,
+            reads_packets: env.settings.config.workers.has_late_keys(),
             peers: Peers::new(
-                env.settings.config.workers.route_rule() == Some(&RouteBy::Namespace),
+                env.settings.config.workers.route_rules() == [RouteBy::Namespace],
                 env.context.mesh.is_some(),
             ),
             interest: Interest::new(env.context.workers.room_index().clone(), env.shard),
@@ -83,6 +87,16 @@ impl Workers {
 
     pub(crate) fn is_enabled(&self) -> bool {
         self.enabled
+    }
+
+    /// Whether packets must pass the `Router`, because they can have routing keys.
+    pub(crate) fn reads_packets(&self) -> bool {
+        self.reads_packets
+    }
+
+    /// Has the waiting operations examined again.
+    pub(crate) fn note_wait_ended(&mut self) {
+        self.order.note_wait_ended();
     }
 
     /// Takes a committed frame if it has to be ordered with the workers' operations. Returns whether it did.

@@ -58,7 +58,7 @@ impl<'a, G: Host> Uplink<'a, G> {
             return None;
         }
         let owned = self.gateway.workers().connections.get(self.key);
-        if owned.is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended()) {
+        if owned.is_some_and(|owned| owned.outlives_worker() || !owned.link.has_ended()) {
             self.forward(packet);
         } else {
             // The client must reconnect before any worker can handle its packets.

@@ -53,8 +53,8 @@ export class Connection extends CompactEmitter {
   readyState: "opening" | "open" | "closing" | "closed" = "opening";
   transport: typeof POLLING | typeof WEBSOCKET;
   upgraded = false;
-  /** Whether the worker has given the connection up, so that its client is still connected. */
-  released = false;
+  /** Why the worker has given the connection up, if it has. Its client is still connected. */
+  released: "resume" | "key" | undefined;
   /** Whether another worker has the client, and only this one's middleware is tried. */
   readonly isTrial: boolean;
   /**

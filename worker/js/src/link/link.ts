@@ -73,6 +73,8 @@ export class Link {
   draining = false;
   /** Whether this link leads to the node that has started this worker process. */
   isToOwnNode = false;
+  /** Whether the node can move a connected socket to the worker of a routing key. */
+  movesSockets = false;
   /**
    * Call this after a socket's join, leave or disconnect, so that no event of another worker or emitter overtakes the
    * change. Undefined if the cluster has one node.

@@ -35,7 +35,6 @@ export interface ControlHandler {
   readonly handles: boolean[];
   readonly load: [clients: number, keys: number];
   isolate(isOn: boolean): void;
-  keepKeys(isOn: boolean): void;
   linger(isOn: boolean): void;
   expectClosures(isOn: boolean): void;
   /** Resolves to true when the process is ready for its signal, or to false if it must be drained first. */
@@ -66,7 +65,6 @@ export class Control {
         if (verb === "accepted") this.#waiting.shift()?.();
         if (verb === "refused") exitWith(words.join(" "));
         if (verb === "isolate") handler.isolate(first === 1);
-        if (verb === "keep") handler.keepKeys(first === 1);
         if (verb === "linger") this.#linger(first === 1);
         if (verb === "leaving") handler.expectClosures(first === 1);
         if (verb === "settle") void handler.settle(first, second === 1).then((is) => reply(is ? "settled" : "declined"));

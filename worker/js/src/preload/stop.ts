@@ -56,10 +56,6 @@ export class Stopper implements ControlHandler {
     this.#run.takeover?.worker.isolate(isOn && this.isolates);
   }
 
-  keepKeys(isOn: boolean): void {
-    this.#run.takeover?.worker.keepKeys(isOn);
-  }
-
   linger(isOn: boolean): void {
     this.#run.takeover?.worker.linger(isOn);
   }

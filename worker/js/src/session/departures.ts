@@ -42,14 +42,15 @@ export class Departures {
 
   /**
    * Records a connection that was released for a move to another worker. `deferPark` returns a function that stores a
-   * socket's present state for recovery (PARK).
+   * socket's present state for recovery (PARK). Only with `reportsEnd` does the end of a session concern the application.
    */
-  add(connection: Connection, deferPark: (socket: Socket) => () => void): void {
+  add(connection: Connection, reportsEnd: boolean, deferPark: (socket: Socket) => () => void): void {
     const { link, conn } = connection;
     const ofLink = this.#links.get(link) ?? { all: new Map<number, Departure>(), awaited: new Set<number>() };
     this.#links.set(link, ofLink);
     const connected = connection.sockets.filter((it) => it.connected);
-    ofLink.all.set(conn, { connection, sockets: connected.map(snapshotOf), parks: connected.map(deferPark) });
+    const sockets = reportsEnd ? connected.map(snapshotOf) : [];
+    ofLink.all.set(conn, { connection, sockets, parks: connected.map(deferPark) });
     ofLink.awaited.add(conn);
   }
 

@@ -1,27 +1,30 @@
-// The routing keys (`workers.route_by`) that this worker holds. All clients with the same key go to its holder.
+// The routing keys (`workers.route_by`) that this worker has. All clients with the same key go to that worker.
 //
-// Invariant: a key is held from when a node first assigns (*claims*) it for a connection, until all connections with
-// that key have ended and the application has finished its work for them. Only then may a node admit the key's clients
-// to another worker.
-//
-// An old worker that still serves its clients after a deploy holds a key for `KEEP_MS` longer, so that the key's only
-// client can reconnect to the same worker. It releases the key earlier if a node requests that.
+// Invariants:
+// - A key is held from when a node first assigns (*claims*) it for a connection, until all connections with that key
+//   have ended and the application has finished its work for them. Only then may a node admit the key's clients to
+//   another worker.
+// - Afterwards the key is idle. The worker still gets its clients, but gives it up at once if a node requests that.
 
 import type { Connection } from "../engine/connection.js";
 import { AFTER_END, type Ages, HANDLER_MS } from "../engine/work.js";
 import type { Link } from "../link/link.js";
-import { onTick } from "../link/ticks.js";
-import { performance } from "../timers.js";
 import type { KeyFrame } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
+import { IdleKeys } from "./idle_keys.js";
 
 /** Middleware may load what the key stands for. */
 const HOLDING: Ages = { ...AFTER_END, middleware: HANDLER_MS };
-const KEEP_MS = 10_000;
+/** The namespace of a claim for an HTTP request, or for a node's search for the key's worker. */
+const LOOKUP = "lookup";
 
 interface Hold {
   readonly key: string;
   claims: number;
+  /** How many of the claims are lookups. */
+  lookups: number;
+  /** Whether a connection has had the key until its end. */
+  wasUsed: boolean;
   /** The number of the first grant. */
   number: number | undefined;
   /** The requests that get their reply when the hold ends or, if the worker may keep the key, with the grant. */
@@ -36,61 +39,88 @@ interface Claim {
 
 export class Keys {
   readonly #holds = new Map<string, Hold>();
+  readonly #idle = new IdleKeys();
   /** By link and `conn`, because a claim may precede its connection. */
   readonly #claims = new Map<Link, Map<number, Claim[]>>();
   /** `disconnect` handlers still read their numbers. */
   readonly #ended = new WeakMap<Connection, Claim[]>();
-  /** The routing keys that this worker still holds without a connection, each with its expiry time, earliest first. */
-  readonly #unclaimed = new Map<Hold, number>();
-  #stopKeeping: (() => void) | undefined;
+  /** The links whose nodes take CONTESTED and reports, each with its last report. */
+  readonly #reports = new Map<Link, string>();
   #highest = 0;
 
   get holdsAny(): boolean {
     return this.#holds.size > 0;
   }
 
-  get count(): number {
-    return this.#holds.size;
+  /** The number of keys, held or idle. */
+  get size(): number {
+    return this.#holds.size + this.#idle.size;
   }
 
-  /** Sets whether this worker keeps a routing key for a while after the key's last connection has ended. */
-  keep(isOn: boolean): void {
-    this.#stopKeeping?.();
-    this.#stopKeeping = isOn ? onTick(() => this.#expire(performance.now())) : undefined;
-    if (!isOn) this.#expire(Infinity);
+  /** The number of keys that a connection has. */
+  get open(): number {
+    let count = 0;
+    for (const { claims, lookups } of this.#holds.values()) if (claims > lookups) count++;
+    return count;
   }
 
-  /** The number under which this worker has got the key of a connection's socket. */
+  /** Adds a link whose WELCOME has `keys`. */
+  addLink(link: Link): void {
+    this.#reports.set(link, "");
+  }
+
+  /** Sends the numbers of keys to the nodes that lack them. */
+  report(): void {
+    const { open } = this;
+    const keys = { open, idle: this.size - open, forgotten: this.#idle.forgotten };
+    const text = JSON.stringify(keys);
+    for (const [link, last] of this.#reports) {
+      if (last !== text) link.send(frames.timings({ keys }));
+      this.#reports.set(link, text);
+    }
+  }
+
+  /** The number under which this worker has got the newest key of a connection's socket. */
   handover(connection: Connection, namespace: string): number | undefined {
     const claims = this.#ended.get(connection) ?? this.#claims.get(connection.link)?.get(connection.conn);
-    return claims?.find((claim) => claim.namespace === "" || claim.namespace === namespace)?.hold.number;
+    return claims?.findLast((claim) => claim.namespace === "" || claim.namespace === namespace)?.hold.number;
   }
 
   claim(link: Link, conn: number, key: string, namespace: string): void {
-    const hold = this.#holds.get(key) ?? { key, claims: 0, number: undefined, waiting: [] };
+    const hold = this.#holds.get(key) ?? { key, claims: 0, lookups: 0, waiting: [], ...this.#idle.take(key) };
     const ofLink = this.#claims.get(link) ?? new Map<number, Claim[]>();
     const claims = ofLink.get(conn) ?? [];
     if (!claims.some((claim) => claim.hold === hold && claim.namespace === namespace)) {
       hold.claims++;
-      this.#unclaimed.delete(hold);
+      if (namespace === LOOKUP) hold.lookups++;
       this.#holds.set(key, hold);
       this.#claims.set(link, ofLink.set(conn, claims.concat({ namespace, hold })));
     }
     link.send(frames.claimed(conn, key, hold.number !== undefined));
   }
 
-  receive(link: Link, frame: KeyFrame): void {
-    const hold = this.#holds.get(frame.key);
-    if (frame.kind === "grant") {
-      this.#highest = Math.max(this.#highest, frame.number);
-      if (hold) hold.number ??= frame.number;
+  /** Ends one claim of a connection that goes on. */
+  unclaim(link: Link, conn: number, key: string): void {
+    const claims = this.#claims.get(link)?.get(conn) ?? [];
+    const index = claims.findIndex(({ hold }) => hold.key === key);
+    if (index >= 0) for (const { hold } of claims.splice(index, 1)) this.#release(hold);
+  }
+
+  receive(link: Link, { kind, key, number }: KeyFrame): void {
+    const hold = this.#holds.get(key);
+    if (kind === "grant") {
+      this.#highest = Math.max(this.#highest, number);
+      if (hold) hold.number ??= number;
     } else if (hold) {
-      hold.waiting.push({ link, request: frame.number, mayKeep: frame.kind === "locate" });
+      hold.waiting.push({ link, request: number, mayKeep: kind === "locate" });
+      if (kind === "locate" && hold.number === undefined && this.#reports.has(link)) link.send(frames.contested(number));
+    } else if (kind === "locate" && this.#idle.has(key)) {
+      link.send(frames.kept(number));
     } else {
-      link.send(frames.vacated(frame.number, this.#highest));
+      this.#idle.take(key);
+      link.send(frames.vacated(number, this.#highest));
     }
     if (hold?.number === undefined) return;
-    if (frame.kind === "vacate" && hold.claims === 0) return this.#end(hold);
     for (const each of hold.waiting) if (each.mayKeep) each.link.send(frames.kept(each.request));
     hold.waiting = hold.waiting.filter(({ mayKeep }) => !mayKeep);
   }
@@ -109,7 +139,8 @@ export class Keys {
   }
 
   /** Ends the claims that remain when a link has ended and its connections have been removed. */
-  withdrawAll(link: Link): void {
+  removeLink(link: Link): void {
+    this.#reports.delete(link);
     for (const conn of this.#claims.get(link)?.keys() ?? []) this.withdraw(link, conn);
   }
 
@@ -121,24 +152,17 @@ export class Keys {
   }
 
   #drop(claims: Claim[]): void {
-    for (const { hold } of claims) {
-      if (--hold.claims > 0) continue;
-      const isKept = this.#stopKeeping && hold.number !== undefined && hold.waiting.length === 0;
-      if (isKept) this.#unclaimed.set(hold, performance.now() + KEEP_MS);
-      else this.#end(hold);
+    for (const { namespace, hold } of claims) {
+      if (namespace === LOOKUP) hold.lookups--;
+      else hold.wasUsed = true;
+      this.#release(hold);
     }
   }
 
-  #expire(now: number): void {
-    for (const [hold, end] of this.#unclaimed) {
-      if (end > now) return;
-      this.#end(hold);
-    }
-  }
-
-  #end(hold: Hold): void {
+  #release(hold: Hold): void {
+    if (--hold.claims > 0) return;
     this.#holds.delete(hold.key);
-    this.#unclaimed.delete(hold);
+    if (hold.number !== undefined && hold.waiting.length === 0) this.#idle.add(hold.key, hold.number, hold.wasUsed);
     for (const { link, request } of hold.waiting) link.send(frames.vacated(request, this.#highest));
   }
 }

@@ -7,11 +7,9 @@ import { hash } from "node:crypto";
 import { inspect, type InspectOptions, types } from "node:util";
 import type { Socket } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
-import { LATE_PROPERTIES } from "../hosts/socket_io.js";
+import type { OwnProperties } from "./own_properties.js";
 import type { State } from "./state.js";
 
-/** NestJS adds `getPattern` for each message. */
-const LATE_MEMBERS = [...LATE_PROPERTIES, "getPattern"];
 /** An application may derive the names from its clients' input. */
 const REPORTED_MAX = 100;
 /** Shallow, because a value may refer to the socket, the server or a database client. */
@@ -30,20 +28,13 @@ interface Entry {
 
 export class Properties {
   readonly #report: Report;
-  /** The names of the properties that socket.io itself puts on a socket. */
-  readonly #members = new Set(LATE_MEMBERS);
+  readonly #own: OwnProperties;
   readonly #entries = new WeakMap<Socket, Entry>();
   readonly #reported = new Set<string>();
-  #hasMembers = false;
 
-  constructor(report: Report) {
+  constructor(own: OwnProperties, report: Report) {
+    this.#own = own;
     this.#report = report;
-  }
-
-  /** Called before the application has seen the socket. */
-  created(socket: Socket): void {
-    if (!this.#hasMembers) for (const name of Object.keys(socket)) this.#members.add(name);
-    this.#hasMembers = true;
   }
 
   /**
@@ -51,14 +42,14 @@ export class Properties {
    * that had changed on the socket's previous worker still counts as changed.
    */
   connected(socket: Socket, { changed = {} }: SavedProperties = {}): void {
-    const added = this.#added(socket);
+    const added = this.#own.of(socket);
     const first = [...added].flatMap(([name, value]) => (Object.hasOwn(changed, name) ? [] : [[name, digestOf(value)] as const]));
     if (added.size > 0) this.#entries.set(socket, { first: new Map(first), saved: snapshotOf(added) });
   }
 
   /** Returns the properties' names, and the digests of the changed ones, for the socket's saved state. */
   describe(socket: Socket): SavedProperties {
-    const [added, first = new Map<string, string>()] = [this.#added(socket), this.#entries.get(socket)?.first];
+    const [added, first = new Map<string, string>()] = [this.#own.of(socket), this.#entries.get(socket)?.first];
     if (added.size === 0) return {};
     const digests = [...added].map(([name, value]) => [name, digestOf(value)] as const);
     const changed = digests.filter(([name, digest]) => first.get(name) !== digest);
@@ -71,7 +62,7 @@ export class Properties {
    * `describe`. Other changes are ignored, because they cost more to find.
    */
   hasAssignment(socket: Socket): boolean {
-    const [now, saved = []] = [snapshotOf(this.#added(socket)), this.#entries.get(socket)?.saved];
+    const [now, saved = []] = [snapshotOf(this.#own.of(socket)), this.#entries.get(socket)?.saved];
     return now.length > 0 && (now.length !== saved.length || now.some((value, at) => !Object.is(value, saved[at])));
   }
 
@@ -82,18 +73,11 @@ export class Properties {
 
   /** Whether a resumed socket has the properties that it had on the previous worker. Warns once for each lost name. */
   areRestored(socket: Socket, { properties = [], changed = {} }: SavedProperties): boolean {
-    const added = this.#added(socket);
+    const added = this.#own.of(socket);
     const differs = (name: string) => Object.hasOwn(changed, name) && changed[name] !== digestOf(added.get(name));
     const lost = properties.filter((name) => !(name in socket) || differs(name));
     for (const name of lost) this.#warn(name);
     return lost.length === 0;
-  }
-
-  /** A method that the application has wrapped holds no state of its own. */
-  #added(socket: Socket): Map<string, unknown> {
-    const isAdded = (name: string) => !this.#members.has(name) && !(name in (Object.getPrototypeOf(socket) as object));
-    const names = Object.keys(socket).filter(isAdded);
-    return new Map(names.map((name) => [name, Object.getOwnPropertyDescriptor(socket, name)?.value]));
   }
 
   #warn(name: string): void {

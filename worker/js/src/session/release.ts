@@ -7,11 +7,11 @@ import { awaitsClientAcks } from "../hosts/socket_io.js";
 import { rethrow } from "../link/link.js";
 import { nextTurn, performance } from "../timers.js";
 import { until } from "../wait.js";
+import type { Release } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Departures } from "./departures.js";
 import { forwardCalls } from "./forwarding.js";
-import type { HeldSessions } from "./held.js";
-import type { Saver } from "./saver.js";
+import type { Sessions } from "./sessions.js";
 
 /** How long a move waits for acks that the client owes, if no handler waits for them. */
 const CLIENT_ACKS_MS = 1000;
@@ -21,34 +21,34 @@ export const DISCONNECT_HANDLERS_MS = 5000;
 export class Releaser {
   readonly departures: Departures;
   readonly #engine: Engine;
-  readonly #saver: Saver;
-  readonly #held: HeldSessions;
+  readonly #sessions: Sessions;
   readonly #flush: () => Promise<void>;
   /** One flush serves all connections that are released in the same turn. */
   #sharedFlush: Promise<void> | undefined;
 
   /** `flush` resolves when this worker's operations have taken effect on all nodes. */
-  constructor(engine: Engine, saver: Saver, held: HeldSessions, flush: () => Promise<void>) {
+  constructor(engine: Engine, sessions: Sessions, flush: () => Promise<void>) {
     this.departures = new Departures(engine);
     this.#engine = engine;
-    this.#saver = saver;
-    this.#held = held;
+    this.#sessions = sessions;
     this.#flush = flush;
   }
 
   /** Waits for the connection's handlers. If they take longer than `timeout`, an optional move is declined. */
-  async release(connection: Connection, timeout: number, optional: boolean): Promise<void> {
+  async release(connection: Connection, { timeout, optional, left }: Release): Promise<void> {
+    const { saver, held } = this.#sessions;
     const { link, conn, work } = connection;
     const acksUntil = performance.now() + CLIENT_ACKS_MS;
     const awaitsAcks = () => performance.now() <= acksUntil && connection.sockets.some(awaitsClientAcks);
     const isIdle = () => !work.has(BEFORE_MOVE) && !awaitsAcks();
     const finished = await until(() => connection.readyState !== "open" || isIdle(), timeout);
     if (connection.readyState !== "open") return;
-    const canMove = () => finished && connection.sockets.every((socket) => this.#saver.encode(socket) !== "");
+    const canMove = () => finished && connection.sockets.every((socket) => saver.encode(socket) !== "");
     if (optional && !canMove()) return link.send(frames.released(conn, true));
     const release = work.begin("release");
-    this.departures.add(connection, (socket) => this.#held.deferPark(socket, () => this.#saver.encode(socket)));
-    this.abandon(connection);
+    this.departures.add(connection, !left, (socket) => held.deferPark(socket, () => saver.encode(socket)));
+    if (left) this.#leaveForKey(connection, left);
+    else this.abandon(connection);
     // Otherwise what they store could overwrite what the next worker's `connection` handlers store.
     await work.idle({ handler: HANDLER_MS }, DISCONNECT_HANDLERS_MS);
     // Otherwise the next worker's broadcasts for this client could overtake this one's.
@@ -63,13 +63,27 @@ export class Releaser {
   /** Saves the connection's sockets and calls their `disconnect` handlers. */
   abandon(connection: Connection): void {
     const connected = connection.sockets.filter((socket) => socket.connected);
-    for (const socket of connected) this.#saver.save(socket);
-    connection.released = true;
+    for (const socket of connected) this.#sessions.saver.save(socket);
+    connection.released = "resume";
+    this.#remove(connection, "server shutting down");
+    for (const socket of connected) forwardCalls(socket);
+  }
+
+  /**
+   * For this worker's application, the sockets end as if their client had left. Its later calls must not reach their
+   * successors: a timer that waits for the join, for example, is cleared only in the next worker.
+   */
+  #leaveForKey(connection: Connection, left: readonly string[]): void {
+    for (const socket of connection.sockets) if (socket.connected) this.#sessions.saveForKey(socket, left);
+    connection.released = "key";
+    this.#remove(connection, "transport close");
+  }
+
+  #remove(connection: Connection, reason: string): void {
     try {
-      this.#engine.remove(connection, "server shutting down");
+      this.#engine.remove(connection, reason);
     } catch (error) {
       rethrow(error);
     }
-    for (const socket of connected) forwardCalls(socket);
   }
 }

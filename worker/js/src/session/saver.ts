@@ -5,12 +5,12 @@ import type { Socket } from "socket.io";
 import { admittedConnection, connectionOf } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { privateIdOf } from "../hosts/socket_io.js";
-import type { Identities } from "../presence/identities.js";
+import type { Identities, Identity } from "../presence/identities.js";
 import { clearInterval, performance, setInterval, soon } from "../timers.js";
 import { frames } from "../wire/outbound.js";
 import type { HeldSessions } from "./held.js";
 import type { Properties } from "./properties.js";
-import { decodeState, encodeState, isSameData } from "./state.js";
+import { decodeState, encodeState, isSameData, type State } from "./state.js";
 
 /** A round over all sockets takes this many steps, so that none blocks the event loop for long. */
 const STEPS = 9;
@@ -111,11 +111,26 @@ export class Saver {
     this.#timer = undefined;
   }
 
+  /** Sends the state for a move to the worker of a routing key. */
+  saveForKey(socket: Socket, assigned: State["assigned"]): void {
+    const connection = admittedConnection(socket);
+    const state = { ...this.#stateOf(socket), properties: undefined, changed: undefined, assigned };
+    // The session may be recovered from this state, if the client is lost during the move.
+    const withData = state.claim === undefined ? "" : this.#encode(state);
+    const encoded = withData || this.#encode({ ...state, data: undefined });
+    this.forget(socket);
+    connection?.link.send(frames.save(connection.conn, socket.nsp.name, Buffer.from(encoded)));
+  }
+
   /** Returns an empty state if the socket's data cannot be saved. */
-  encode(socket: Socket, rooms: Iterable<unknown> = socket.rooms, identity = this.#identities.of(socket)): string {
+  encode(socket: Socket, rooms?: Iterable<unknown>, identity?: Identity): string {
+    return this.#encode(this.#stateOf(socket, rooms, identity));
+  }
+
+  #stateOf(socket: Socket, rooms: Iterable<unknown> = socket.rooms, identity = this.#identities.of(socket)): State {
     const numbers = [...rooms].filter((room) => typeof room === "number");
     const claim = this.#held.claimOf(socket);
-    const state = {
+    return {
       data: socket.data as unknown,
       issued: socket.handshake.issued,
       pid: claim === undefined ? privateIdOf(socket) : "",
@@ -125,6 +140,9 @@ export class Saver {
       ...this.#properties?.describe(socket),
       identity,
     };
+  }
+
+  #encode(state: State): string {
     try {
       return encodeState(state, this.#flattened);
     } catch (error) {

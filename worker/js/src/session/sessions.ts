@@ -27,9 +27,11 @@ import { frames, SESSION } from "../wire/outbound.js";
 import type { Packet } from "../wire/packet.js";
 import { namesOf } from "../wire/room_names.js";
 import { parseTypedName } from "../wire/room_types.js";
+import { Assignments } from "./assignments.js";
 import { cleanUp } from "./forwarding.js";
 import { HeldSessions } from "./held.js";
 import { hookSockets } from "./hooks.js";
+import { OwnProperties } from "./own_properties.js";
 import { Properties, type SavedProperties } from "./properties.js";
 import { Saver } from "./saver.js";
 import { decodeState, type State } from "./state.js";
@@ -68,6 +70,8 @@ interface Entering {
   resumed: boolean;
   /** The properties that a resumed socket had on the previous worker. */
   properties?: SavedProperties | undefined;
+  /** Present if the socket has moved here for a routing key. */
+  assigned?: State["assigned"];
   /** The identity in the saved state. */
   identity?: Identity | undefined;
   /** The fields of the saved `data` of an identified socket, before any middleware has run. */
@@ -83,6 +87,8 @@ export class Sessions {
   readonly saver: Saver;
   readonly #options: SessionOptions;
   readonly #properties: Properties | undefined;
+  readonly #own = new OwnProperties();
+  readonly #assignments: Assignments;
   readonly #identities = new Identities();
   readonly #hookPlain = hookSockets();
   readonly #hookSession: (socket: Socket) => void;
@@ -95,7 +101,8 @@ export class Sessions {
   constructor(options: SessionOptions) {
     this.#options = options;
     this.held = new HeldSessions(options.cluster, (socket) => this.saver.saveAfterEmit(socket));
-    this.#properties = options.resume ? new Properties(options.report) : undefined;
+    this.#properties = options.resume ? new Properties(this.#own, options.report) : undefined;
+    this.#assignments = new Assignments(this.#own, options.report);
     this.saver = new Saver(this.held, this.#identities, this.#properties, options.report);
     this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close, ack: (it) => this.saver.saveBeforeReply(it) });
   }
@@ -129,7 +136,8 @@ export class Sessions {
         return socket;
       },
       runMiddleware: (socket, done) => {
-        if (this.#entering.get(socket)?.resumed) setRecovered(socket, true);
+        const entering = this.#entering.get(socket);
+        if (entering?.resumed && !entering.assigned) setRecovered(socket, true);
         if (!hasMiddleware(namespace) || !(socket.conn instanceof Connection)) return stock.runMiddleware(socket, done);
         const { work } = connectionOf(socket);
         let group: Group | undefined = work.begin("middleware");
@@ -147,6 +155,7 @@ export class Sessions {
         } else {
           if (event === "connect") this.#identities.send(socket);
           connectionOf(socket).work.emit(namespace, event, [socket]);
+          if (event !== "connect" && connectionOf(socket).link.movesSockets) this.#assignments.connected(socket);
         }
         return true;
       },
@@ -191,6 +200,11 @@ export class Sessions {
     this.#restoredRooms.get(socket)?.delete(room);
   }
 
+  /** Sends the state of a socket that leaves for the worker of a routing key. `left` has what stays behind. */
+  saveForKey(socket: Socket, left: readonly string[]): void {
+    this.saver.saveForKey(socket, this.#assignments.of(socket, left));
+  }
+
   /** Ends a socket and its connection, and keeps its session. */
   evict(socket: Socket): void {
     connectionOf(socket).close();
@@ -200,7 +214,7 @@ export class Sessions {
   #prepare(socket: Socket, entry: Entry, created: (socket: Socket) => void): void {
     const [{ hasRecovery, resume }, { from }] = [this.#options, entry];
     created(socket);
-    this.#properties?.created(socket);
+    this.#own.created(socket);
     Object.assign(entry, { socket, from: undefined });
     let claim: number | undefined;
     const restored = from && this.#restore(socket, entry.id, from);
@@ -216,13 +230,14 @@ export class Sessions {
     }
     if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(namesOf(socket.rooms)));
     if (claim !== undefined) entry.flags = SESSION;
-    if (claim === undefined && !resume && !hasRecovery) return this.#hookPlain(socket);
+    if (!from && claim === undefined && !resume && !hasRecovery) return this.#hookPlain(socket);
     this.#hookSession(socket);
     const resumed = from?.claim === 0;
     const properties = resumed ? restored : undefined;
     const fields = restored?.identity && Object.entries((socket.data ?? {}) as object);
     const input = restored ? inputOf(restored) : [];
-    this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity, fields, input });
+    const assigned = resumed ? restored?.assigned : undefined;
+    this.#entering.set(socket, { claim, resumed, properties, assigned, identity: restored?.identity, fields, input });
   }
 
   /** Takes the session from a socket of another user, so that the rest of the middleware does not see it. */
@@ -262,6 +277,7 @@ export class Sessions {
     const state = decodeState(from.state.toString());
     // Its events would be missing from the session.
     if (state.pid !== undefined && !this.hasRecovery) throw new Error("this worker has no connectionStateRecovery");
+    if (state.assigned && state.data === undefined && from.claim > 0) throw new Error("its data was not saved");
     return state;
   }
 
@@ -290,7 +306,7 @@ export class Sessions {
 
   /** Emits `connect` or, after that, `connection`. */
   #announce(socket: Socket, event: string): void {
-    const { claim, resumed, properties, identity, input } = this.#entering.get(socket)!;
+    const { claim, resumed, properties, assigned, identity, input } = this.#entering.get(socket)!;
     const { link, work } = connectionOf(socket);
     if (event === "connect") {
       if (claim !== undefined) this.held.open(socket, claim);
@@ -308,7 +324,8 @@ export class Sessions {
       work.emit(socket.nsp, event, [socket]);
     } finally {
       this.#properties?.connected(socket, properties);
-      this.saver.save(socket);
+      if (link.movesSockets) this.#assignments.connected(socket, assigned);
+      if (claim !== undefined || this.#options.resume || this.hasRecovery) this.saver.save(socket);
       for (const packet of input) soon(() => socket.connected && connectionOf(socket).receive(packet));
       if (resumed) void work.idle(BEFORE_MOVE, CONNECTION_HANDLERS_MS).then(() => this.#endMove(socket, properties));
     }
@@ -332,7 +349,7 @@ export class Sessions {
   readonly #emit = (socket: Socket, args: [string, ...unknown[]], proceed: () => boolean): boolean => {
     this.saver.saveBeforeReply(socket);
     // A handler that outlasts the move still reaches the client.
-    if (connectionOf(socket).released && typeof args.at(-1) !== "function")
+    if (connectionOf(socket).released === "resume" && typeof args.at(-1) !== "function")
       return socket.nsp.to(socket.id).emit(...args);
     this.#emitting = socket;
     try {
@@ -378,7 +395,7 @@ function applyState(socket: Socket, nodeId: string, from: Restoration, state: St
   setPrivateId(socket, recovered ? (socket.handshake.auth.pid ?? state.pid) : state.pid);
   setId(socket, id);
   setRecovered(socket, recovered);
-  socket.data = data;
+  if (recovered || !state.assigned) socket.data = data;
   if (!recovered) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
   const rooms = [id, ...from.rooms].map(parseTypedName).map(({ room, isUntyped }) => {
     if (!isUntyped) return room;

@@ -29,21 +29,26 @@ export interface State {
   changed?: Record<string, string> | undefined;
   /** Present if `identify` was called. */
   identity?: Identity | undefined;
+  /**
+   * Present if the socket moves to the worker of a routing key: the path and the encoded value of each field that its
+   * events have assigned or, without a value, deleted. `data` is then present only for a recovery.
+   */
+  assigned?: { path: string[]; value: string | undefined }[] | undefined;
 }
 
 /**
  * Returns a string, which is cheap to keep and compare. `flattened` receives the name of each class whose instance is
- * saved as plain data or left out. Throws if the state cannot be saved.
+ * saved as plain data or left out, and whether the instance states that data itself. Throws if the state cannot be saved.
  *
  * Functions, symbols, promises and instances without data fields, such as an `AbortController`, are left out. An empty
  * object in their place would keep the application from creating them again.
  */
-export function encodeState(state: State, flattened: (name: string) => void): string {
+export function encodeState(state: State, flattened: (name: string, hasJson: boolean) => void): string {
   let isJson = true;
   const copy = (value: unknown, depth: number): unknown => {
     if (depth > DEPTH_MAX) throw new TypeError("it is circular, or nested too deeply");
     if (typeof value === "function" || typeof value === "symbol") {
-      flattened(typeof value);
+      flattened(typeof value, false);
       return OMITTED;
     }
     if (typeof value !== "object" || value === null) {
@@ -59,7 +64,7 @@ export function encodeState(state: State, flattened: (name: string) => void): st
     if (builtIn) return builtIn;
     // The dictionaries of some parsers, and the objects of another realm, have a prototype but no class.
     const name: string = prototype.constructor?.name ?? "Object";
-    flattened(name);
+    flattened(name, name === "Object" || "toJSON" in value);
     if ("then" in value && typeof value.then === "function") return OMITTED;
     if ("toJSON" in value && typeof value.toJSON === "function") return inner(value.toJSON());
     const fields = copyFields(value, inner);

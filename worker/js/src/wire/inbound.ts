@@ -19,6 +19,10 @@ export interface NodeSettings {
   ping_ms: number;
   /** Absent only from a node that is older than 0.8.0. */
   values?: boolean;
+  /** Whether the node has rules for routing keys, and takes CONTESTED. */
+  keys?: boolean;
+  /** Whether those rules can move a connected socket. */
+  moves?: boolean;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
 }
@@ -112,6 +116,16 @@ export interface Eviction {
   claim: number;
 }
 
+/** A request to give up a connection. */
+export interface Release {
+  kind: "release";
+  conn: number;
+  timeout: number;
+  optional: boolean;
+  /** Present for a move to the worker of a routing key: the keys and rooms that stay behind. */
+  left?: string[];
+}
+
 /** The outcome of a move, for the worker that has released the connection. */
 export interface Moved {
   kind: "moved";
@@ -144,7 +158,7 @@ export type ConnectionFrame =
   | { kind: "enter"; conn: number; namespace: string; id: string; packet: Packet; size: number }
   | { kind: "restore"; conn: number; namespace: string; id: string; from: Restoration; packet: Packet }
   | { kind: "verify"; conn: number; namespace: string; id: string; packet: Packet }
-  | { kind: "release"; conn: number; timeout: number; optional: boolean }
+  | Release
   | { kind: "data"; conn: number; packet: Packet; size: number }
   | { kind: "upgraded" | "pong" | "drained"; conn: number }
   | { kind: "cause"; conn: number; cause: string }
@@ -152,6 +166,7 @@ export type ConnectionFrame =
   | { kind: "joined" | "left"; conn: number; namespace: string; rooms: string[] }
   | { kind: "disconnected"; conn: number; namespace: string }
   | { kind: "claim"; conn: number; key: string; namespace: string }
+  | { kind: "unclaim"; conn: number; key: string }
   | Moved;
 
 export type ResponseFrame =
@@ -289,6 +304,10 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "probe" };
     case 50:
       return { kind: "removals", removals: r.list(() => ({ sender: r.sender(), position: r.u64() })) };
+    case 51:
+      return { kind: "release", conn: r.u64(), timeout: r.u32(), optional: false, left: r.strings() };
+    case 52:
+      return { kind: "unclaim", conn: r.u64(), key: r.str() };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

@@ -46,6 +46,7 @@ export interface Hello {
   resume: boolean;
   recover: boolean;
   recovery_ms: number;
+  keys: number;
   profile: Profile;
 }
 
@@ -242,6 +243,7 @@ export const frames = {
   tried: (conn: number, namespace: string, accepted: boolean) =>
     w.begin(95).u64(conn).str(namespace).u8(Number(accepted)).finish(),
   claimed: (conn: number, key: string, granted: boolean) => w.begin(96).u64(conn).str(key).u8(Number(granted)).finish(),
+  contested: (number: number) => w.begin(127).u32(number).finish(),
   kept: (number: number) => w.begin(98).u32(number).finish(),
   vacated: (number: number, highest: number) => w.begin(97).u32(number).u64(highest).finish(),
   identify: (conn: number, namespace: string, user: string, info: string) =>

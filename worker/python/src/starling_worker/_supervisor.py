@@ -158,8 +158,6 @@ class _Supervisor:
                 match line.split():
                     case ["isolate", flag]:
                         worker.adapter.isolate(flag == "1")
-                    case ["keep", flag]:
-                        worker.keep_keys(flag == "1")
                     case ["linger", flag]:
                         worker.profiler.lingers = flag == "1"
                     case ["settle", *_]:

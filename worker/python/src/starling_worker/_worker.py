@@ -69,6 +69,7 @@ from ._wire.incoming import (
     Reply,
     Silence,
     Status,
+    Unclaim,
     Vacate,
     Welcome,
 )
@@ -333,14 +334,9 @@ class Worker:
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             return self._links.call_history(frame)
 
-    def keep_keys(self, is_on: bool) -> None:
-        """Sets whether a key of `workers.route_by` stays with this worker for a while after its last connection."""
-        with self.lock:
-            self._dispatcher.keys.keep(is_on)
-
     def load(self) -> tuple[int, int]:
-        """How many connections and `workers.route_by` keys this worker has, on all nodes."""
-        return len(self.sockets.connections), self._dispatcher.keys.count
+        """How many connections and open `workers.route_by` keys this worker has, on all nodes."""
+        return len(self.sockets.connections), self._dispatcher.keys.open
 
     def stop(self, window: float | None) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
@@ -384,7 +380,7 @@ class Worker:
 
     def _greet(self, link: Link) -> None:
         profile = self.profiler.profile()
-        self._links.add(link, self._discovery.peers(), profile, self._closing.has_begun)
+        self._links.add(link, self._discovery.peers(), profile, self._closing.has_begun, self._dispatcher.keys.size)
         self.profiler.note_hello(link, profile)
         if self._closing.has_begun:
             link.send(outgoing.stop(0))
@@ -506,7 +502,7 @@ class Worker:
             case Status():
                 if calls := self.statuses.receive(link, frame):
                     return [Job(calls)]
-            case Claim() | Vacate() | Grant():
+            case Claim() | Unclaim() | Vacate() | Grant():
                 self._dispatcher.receive_key(link, frame)
             case Dialed() | FromOne() | Silence() | Ended():
                 if (carried := self._connector.receive(frame)) and isinstance(frame, FromOne):
@@ -529,6 +525,9 @@ class Worker:
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         self.timings.add_link(link)
+        link.moves_sockets = bool(details["settings"].get("moves"))
+        if details["settings"].get("keys"):
+            self._dispatcher.keys.add_link(link)
         if link.recovers:
             self.sockets.reports.add_link(link)
         log.info("Linked to node %s at %s", details["name"], link.address)

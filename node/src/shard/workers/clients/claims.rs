@@ -4,14 +4,15 @@
 //! node waits until no other worker holds the key, and grants it. The workers keep this state, so the nodes need no
 //! agreement: of two workers with claims for one key, each makes the other wait.
 //!
-//! A running worker may instead reply that it keeps the key. The connection then goes there. It may only join that
-//! worker's grant: were it to wait for a new one, it and a claim at the hash's worker could wait for each other.
+//! A running worker may instead reply that it keeps the key. The connection then goes there, and only joins that
+//! worker's grant. If the worker replies that it too is waiting for a grant, the claim of the lower [`rank`] withdraws.
 //!
 //! Invariant: every wait ends. A worker that no node reaches, or that never gives up a key, can therefore hold it
 //! beside another, until a census finds that.
 
 #[cfg(test)]
 mod tests;
+mod vacating;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,6 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use self::vacating::Vacating;
 use super::peers::Remote;
 use crate::{
     formats::maps::OwnMap,
@@ -35,6 +37,9 @@ use crate::{
 /// How long a running worker has to give up a key, after its closing window if it stops. The JavaScript client gives a
 /// handshake 20 s.
 const VACATE_WAIT: Duration = Duration::from_secs(15);
+/// How long the output with a new key waits for the worker that has made it to confirm the claim, and then for the others.
+const CONFIRM_WAIT: Duration = Duration::from_secs(3);
+const TAKE_WAIT: Duration = Duration::from_secs(1);
 /// The longest wait for a worker that is silent time and again, but keeps its link.
 const EXTENDED_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long after a worker's arrival an earlier one may still have its keys: a handover, and then a silence until
@@ -62,39 +67,38 @@ enum Stage {
     Vacating(Vacating),
 }
 
-/// The other workers' replies to one `VACATE`.
-struct Vacating {
-    request: VacateId,
-    /// The workers that were sent it.
-    replies: BTreeMap<LinkId, Reply>,
-    highest: u64,
+/// What a claim does if its worker has no grant for the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// It waits for the other workers, and withdraws in favour of one that keeps the key or outranks its own.
+    Claim,
+    /// The same for a second key of a client, which a lingering worker may get too.
+    Further,
+    /// It lapses, because its worker was chosen only for having the key.
+    Join,
+    /// The worker has made the key. It waits only for the responsive workers, and for [`TAKE_WAIT`].
+    Take,
+    /// As `Take`, but no worker keeps the key unless a connection has it. The claim fails if this one does.
+    Evict(LinkId),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reply {
-    /// With `may_keep`, the request was a `LOCATE`.
-    Pending {
-        may_keep: bool,
-    },
-    Vacated,
+impl Mode {
+    fn is_for_maker(self) -> bool {
+        matches!(self, Mode::Take | Mode::Evict(_))
+    }
 }
 
-impl Vacating {
-    /// Sends a worker the request that applies to it now, unless it has had that. Returns whether its reply is pending.
-    ///
-    /// A `LOCATE` can follow a `VACATE`: a running worker is not ready at a node to which it has only just linked,
-    /// but its clients on other nodes stay, so it would never reply to the first request.
-    fn request_from(&mut self, link: &Link, key: RouteKey, keeps_keys: bool) -> bool {
-        match self.replies.get(&link.id()) {
-            Some(Reply::Vacated) => return false,
-            Some(Reply::Pending { may_keep }) if *may_keep || !keeps_keys => {}
-            Some(Reply::Pending { .. }) | None => {
-                let request = if keeps_keys { Event::Locate } else { Event::Vacate };
-                link.queue(request(self.request, key));
-                self.replies.insert(link.id(), Reply::Pending { may_keep: keeps_keys });
-            }
-        }
-        true
+/// A worker at which to claim a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Candidate {
+    pub(crate) link: LinkId,
+    /// It is known to have had a grant for the key.
+    pub(crate) has_grant: bool,
+}
+
+impl Candidate {
+    pub(crate) fn mode(self) -> Mode {
+        if self.has_grant { Mode::Join } else { Mode::Claim }
     }
 }
 
@@ -103,8 +107,8 @@ struct Wait<T> {
     keys: Vec<(RouteKey, Stage)>,
     /// What the connection does once it has all its keys.
     steps: Vec<T>,
-    /// The worker was chosen because it keeps the key.
-    only_joins: bool,
+    first_key: Option<RouteKey>,
+    mode: Mode,
     /// Set when the connection has to go to another worker.
     detour: Option<Outcome>,
     since: Instant,
@@ -119,8 +123,8 @@ pub(crate) enum Outcome {
     Granted,
     /// Granted, although another worker may still hold one of the keys.
     Forced,
-    /// Another worker keeps a key.
-    KeptBy(LinkId),
+    /// Another worker keeps a key, or is about to get it.
+    Elsewhere(Candidate),
     /// The worker that kept the key no longer has it.
     Lapsed,
     /// A key is still with a worker that only other nodes reach.
@@ -133,6 +137,14 @@ pub(crate) struct Ended<T> {
     pub(crate) link: Arc<Link>,
     pub(crate) steps: Vec<T>,
     pub(crate) outcome: Outcome,
+    /// The first key that it has claimed.
+    pub(crate) key: Option<RouteKey>,
+}
+
+impl<T> Wait<T> {
+    fn end(self, conn: ConnId, outcome: Outcome) -> Ended<T> {
+        Ended { conn, link: self.link, steps: self.steps, outcome, key: self.first_key }
+    }
 }
 
 /// The waiting connections of one shard.
@@ -181,7 +193,8 @@ impl<T> Claims<T> {
             link: link.clone(),
             keys: Vec::new(),
             steps: Vec::new(),
-            only_joins: false,
+            first_key: keys.first().map(|(key, _)| *key),
+            mode: Mode::Claim,
             detour: None,
             since,
             unheld_since: since,
@@ -196,9 +209,14 @@ impl<T> Claims<T> {
         self.changed.push(conn);
     }
 
-    /// Records that a connection was taken to its worker because that keeps its key.
-    pub(crate) fn only_join(&mut self, conn: ConnId) {
-        self.waits.get_mut(&conn).into_iter().for_each(|wait| wait.only_joins = true);
+    /// Sets the mode of the claim that has just been inserted.
+    pub(crate) fn set_mode(&mut self, conn: ConnId, mode: Mode) {
+        if let Some(wait) = self.waits.get_mut(&conn) {
+            wait.mode = mode;
+            if mode.is_for_maker() {
+                wait.deadline = wait.since + CONFIRM_WAIT;
+            }
+        }
     }
 
     /// Ends a wait without its steps. The worker holds the keys until the connection has ended there.
@@ -210,8 +228,8 @@ impl<T> Claims<T> {
 
     fn forget_requests(&mut self, keys: Vec<(RouteKey, Stage)>) {
         for (_, stage) in keys {
-            if let Stage::Vacating(Vacating { request, .. }) = stage {
-                self.requests.remove(&request);
+            if let Stage::Vacating(vacating) = stage {
+                self.requests.remove(&vacating.request());
             }
         }
     }
@@ -221,7 +239,7 @@ impl<T> Claims<T> {
         let keys = &mut wait.keys;
         match keys.iter().position(|(claimed, stage)| *claimed == key && matches!(stage, Stage::Claimed)) {
             Some(index) if granted => _ = keys.swap_remove(index),
-            Some(_) if wait.only_joins => wait.detour = Some(Outcome::Lapsed),
+            Some(_) if wait.mode == Mode::Join => wait.detour = Some(Outcome::Lapsed),
             Some(index) => keys[index].1 = Stage::Ungranted,
             None => return,
         }
@@ -229,23 +247,33 @@ impl<T> Claims<T> {
     }
 
     pub(crate) fn handle_vacated(&mut self, link: LinkId, request: VacateId, highest: u64) {
-        let Some(&conn) = self.requests.get(&request) else { return };
-        for (_, stage) in self.waits.get_mut(&conn).into_iter().flat_map(|wait| &mut wait.keys) {
-            if let Stage::Vacating(vacating) = stage
-                && vacating.request == request
-            {
-                vacating.replies.insert(link, Reply::Vacated);
-                vacating.highest = vacating.highest.max(highest);
-                self.changed.extend(vacating.replies.values().all(|reply| *reply == Reply::Vacated).then_some(conn));
-            }
+        if let Some((conn, vacating)) = self.vacating(request)
+            && vacating.note_vacated(link, highest)
+        {
+            self.changed.push(conn);
         }
+    }
+
+    pub(crate) fn handle_contested(&mut self, link: LinkId, request: VacateId) {
+        if let Some((conn, vacating)) = self.vacating(request) {
+            vacating.note_contested(link);
+            self.changed.push(conn);
+        }
+    }
+
+    fn vacating(&mut self, request: VacateId) -> Option<(ConnId, &mut Vacating)> {
+        let conn = *self.requests.get(&request)?;
+        self.waits.get_mut(&conn)?.keys.iter_mut().find_map(|(_, stage)| {
+            let Stage::Vacating(vacating) = stage else { return None };
+            (vacating.request() == request).then_some((conn, vacating))
+        })
     }
 
     pub(crate) fn handle_kept(&mut self, link: LinkId, request: VacateId) {
         if let Some(&conn) = self.requests.get(&request)
             && let Some(wait) = self.waits.get_mut(&conn)
         {
-            wait.detour.get_or_insert(Outcome::KeptBy(link));
+            wait.detour.get_or_insert(Outcome::Elsewhere(Candidate { link, has_grant: true }));
             self.changed.push(conn);
         }
     }
@@ -274,17 +302,20 @@ impl<T> Claims<T> {
     ) -> Option<Ended<T>> {
         while let Some(conn) = self.changed.pop() {
             let Some(mut wait) = self.waits.remove(&conn) else { continue };
-            if let Some(outcome) = wait.detour {
-                self.forget_requests(wait.keys);
-                return Some(Ended { conn, link: wait.link, steps: wait.steps, outcome });
-            }
-            let (mut keys, mut is_forced) = (std::mem::take(&mut wait.keys), false);
+            let mut keys = std::mem::take(&mut wait.keys);
+            let mut is_forced = false;
             keys.retain_mut(|(key, stage)| {
+                if wait.detour.is_some() {
+                    return true;
+                }
                 if matches!(stage, Stage::Ungranted) || (matches!(stage, Stage::Claimed) && wait.deadline <= now) {
                     *stage = Stage::Vacating(self.begin_vacating(conn));
+                    if wait.mode.is_for_maker() {
+                        wait.deadline = now + TAKE_WAIT;
+                    }
                 }
                 let Stage::Vacating(vacating) = stage else { return true };
-                let remote = remote(*key, wait.unheld_since);
+                let remote = if wait.mode.is_for_maker() { Remote::Free } else { remote(*key, wait.unheld_since) };
                 if remote == Remote::Held {
                     wait.unheld_since = now;
                 }
@@ -296,13 +327,16 @@ impl<T> Claims<T> {
                     return true;
                 }
                 is_forced |= is_late;
-                self.requests.remove(&vacating.request);
-                self.grant(&wait.link, *key, vacating.highest);
+                self.requests.remove(&vacating.request());
+                self.grant(&wait.link, *key, vacating.highest());
                 false
             });
+            if let Some(outcome) = wait.detour {
+                self.forget_requests(keys);
+                return Some(wait.end(conn, outcome));
+            }
             if keys.is_empty() {
-                let outcome = if is_forced { Outcome::Forced } else { Outcome::Granted };
-                return Some(Ended { conn, link: wait.link, steps: wait.steps, outcome });
+                return Some(wait.end(conn, if is_forced { Outcome::Forced } else { Outcome::Granted }));
             }
             self.waits.insert(conn, Wait { keys, ..wait });
         }
@@ -323,11 +357,20 @@ impl<T> Claims<T> {
         self.grants.iter().copied().collect()
     }
 
+    /// Requests that a worker forgets a key once no connection has it. The reply is ignored.
+    pub(crate) fn revoke(&mut self, link: &Link, key: RouteKey) {
+        link.queue(Event::Vacate(self.next_request(), key));
+    }
+
     fn begin_vacating(&mut self, conn: ConnId) -> Vacating {
-        self.next_request = self.next_request.wrapping_add(1);
-        let request = VacateId::new(self.shard, self.next_request);
+        let request = self.next_request();
         self.requests.insert(request, conn);
-        Vacating { request, replies: BTreeMap::new(), highest: 0 }
+        Vacating::new(request)
+    }
+
+    fn next_request(&mut self) -> VacateId {
+        self.next_request = self.next_request.wrapping_add(1);
+        VacateId::new(self.shard, self.next_request)
     }
 
     /// Sends `VACATE` or `LOCATE` to the workers that have not had it. Returns `None` while the key has to wait for any of them,
@@ -340,16 +383,30 @@ impl<T> Claims<T> {
         workers: impl Iterator<Item = Worker<'a>>,
         now: Instant,
     ) -> Option<bool> {
-        let (mut waits, mut is_late) = (false, false);
+        let mut waits = false;
+        let mut is_late = false;
         let workers = workers.filter(|it| !it.link.hello().is_unlisted && !it.link.has_ended());
         for Worker { link: other, stop_by, keeps_keys } in workers {
-            if other.id() == wait.link.id() || !vacating.request_from(other, key, keeps_keys) {
+            // A `VACATE` would cost a worker that has only just linked an idle key, so the request waits for its `READY`.
+            let is_linking = other.is_starting() && other.is_open() && other.hello().keys.is_some_and(|keys| keys > 0);
+            let may_keep = keeps_keys && !matches!(wait.mode, Mode::Evict(_));
+            if other.id() == wait.link.id() || (!is_linking && !vacating.request_from(other, key, may_keep)) {
                 continue;
             }
-            if !other.is_silent() {
+            if wait.mode.is_for_maker() {
+                let is_holder = wait.mode == Mode::Evict(other.id());
+                waits |= is_holder || (now < wait.deadline && !other.is_silent());
+                if is_holder && wait.deadline <= now {
+                    wait.detour = Some(Outcome::Elsewhere(Candidate { link: other.id(), has_grant: true }));
+                }
+            } else if vacating.is_contested_by(other.id()) && keeps_keys && rank(key, other) > rank(key, &wait.link) {
+                wait.detour = Some(Outcome::Elsewhere(Candidate { link: other.id(), has_grant: other.lingers() }));
+                return None;
+            } else if !other.is_silent() {
                 let is_overdue = wait.deadline <= now && stop_by.is_none_or(|by| by + VACATE_WAIT <= now);
-                (waits, is_late) = (waits || !is_overdue, is_late || is_overdue);
-            } else if keeps_keys || self.may_hold(other, key, &wait.link, now) {
+                waits |= !is_overdue;
+                is_late |= is_overdue;
+            } else if keeps_keys || self.may_hold(other, &wait.link, now) {
                 // Its link ends after `workers.timeout`. If it returns before, it needs time for its handlers.
                 wait.deadline = (now + VACATE_WAIT).min(wait.since + EXTENDED_WAIT_MAX);
                 waits = true;
@@ -358,11 +415,11 @@ impl<T> Claims<T> {
         (!waits).then_some(is_late)
     }
 
-    /// Whether a silent worker whose keys follow the hash can have had one that now belongs to `owner`.
-    fn may_hold(&self, silent: &Link, key: RouteKey, owner: &Link, now: Instant) -> bool {
+    /// Whether a silent worker that keeps no keys can have had one that `owner` is to get.
+    fn may_hold(&self, silent: &Link, owner: &Link, now: Instant) -> bool {
         let is_predecessor =
             |(at, loaded): &(Instant, Vec<LinkId>)| now < *at + ARRIVAL_TIME && loaded.contains(&silent.id());
-        (silent.is_stopping() && rank(key, silent) > rank(key, owner))
+        (silent.is_stopping() && silent.duty().has_served())
             || self.arrivals.get(&owner.id()).is_some_and(is_predecessor)
     }
 }

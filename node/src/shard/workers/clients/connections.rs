@@ -4,6 +4,7 @@
 //! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
 //! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
 
+mod late_keys;
 mod owned;
 mod reasons;
 
@@ -13,16 +14,19 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytestring::ByteString;
 use protocol::{engine::session::CloseReason, socketio::Packet};
 use serde_json::Value;
+use tokio::sync::oneshot;
 
 use self::reasons::is_caused_by_node;
 pub(crate) use self::{
+    late_keys::Role,
     owned::{Ending, Owned},
     reasons::reason_text,
 };
 use super::{
-    claims::Claims,
+    claims::{Claims, Outcome},
     resume::{
         Moves, Origins, Phase, Saved,
         transitions::{Stage, Waiting},
@@ -62,6 +66,8 @@ pub(crate) enum Deferred {
     Move,
     /// The CONNECT for a reserved socket.
     Connect { socket: SocketRef, packet: Packet, may_recover: bool },
+    /// The reply to a task whose claim belongs to no connection.
+    Task(oneshot::Sender<Outcome>),
 }
 
 /// The workers' connections on one shard.
@@ -90,18 +96,9 @@ impl Connections {
     }
 
     /// Adds a connection whose worker has accepted its handshake.
-    pub(crate) fn insert(
-        &mut self,
-        key: ConnKey,
-        id: ConnId,
-        link: Arc<Link>,
-        saved: Option<Box<Saved>>,
-        route: Option<RouteKey>,
-    ) {
-        self.keys.insert(id, key);
-        let (reserved, outside_own_room, claimed, ending, reconnects) = Default::default();
-        self.owned
-            .insert(key, Owned { id, link, reserved, outside_own_room, saved, route, claimed, ending, reconnects });
+    pub(crate) fn insert(&mut self, key: ConnKey, owned: Owned) {
+        self.keys.insert(owned.id, key);
+        self.owned.insert(key, owned);
     }
 
     /// Whether no connection waits for a worker.
@@ -127,7 +124,9 @@ impl Connections {
 
     /// The keys of the connections that have a worker.
     pub(crate) fn routes(&self) -> impl Iterator<Item = (ConnId, LinkId, RouteKey)> {
-        let assigned = self.keys().filter_map(|key| self.assigned(key));
+        // A connection that leaves its worker for a key already lists that key.
+        let assigned =
+            self.keys().filter(|key| !self.moves.is_leaving_for_key(*key)).filter_map(|key| self.assigned(key));
         assigned.flat_map(|owned| owned.routes().map(|route| (owned.id, owned.link.id(), route)))
     }
 
@@ -189,8 +188,17 @@ impl Connections {
 
     /// Requests that the worker gives up a connection.
     pub(crate) fn release(&mut self, key: ConnKey, timeout: Duration, optional: bool, now: Instant) {
+        self.begin_release(key, |conn| Event::Release { conn, timeout, optional }, now);
+    }
+
+    /// The same for a move to the worker of a key. `left` has the keys and rooms that stay behind.
+    pub(crate) fn release_for_key(&mut self, key: ConnKey, timeout: Duration, left: &[ByteString], now: Instant) {
+        self.begin_release(key, |conn| Event::ReleaseForKey { conn, timeout, left }, now);
+    }
+
+    fn begin_release<'a>(&mut self, key: ConnKey, request: impl FnOnce(ConnId) -> Event<'a>, now: Instant) {
         let Some(Owned { id, link, .. }) = self.owned.get(&key) else { return };
-        link.queue(Event::Release { conn: *id, timeout, optional });
+        link.queue(request(*id));
         self.claims.cancel(*id);
         self.origins.insert(key, link, *id);
         self.moves.set(key, Phase::Releasing, now);
@@ -202,13 +210,13 @@ impl Connections {
 
     /// Takes a connection from its worker, which has released it or is gone.
     pub(crate) fn hold(&mut self, key: ConnKey, now: Instant) {
-        if let Some(Owned { id, link, claimed, .. }) = self.owned.get_mut(&key)
-            && self.keys.remove(id).is_some()
+        if let Some(owned) = self.owned.get_mut(&key)
+            && self.keys.remove(&owned.id).is_some()
         {
-            claimed.clear();
+            owned.keep_only_route();
             self.unseen.remove(key);
-            self.claims.cancel(*id);
-            link.remove_connection();
+            self.claims.cancel(owned.id);
+            owned.link.remove_connection();
             self.moves.set(key, Phase::Held, now);
         }
     }
@@ -295,11 +303,11 @@ impl Connections {
         limiter: &mut ClientLimiter,
         now: Instant,
     ) -> Option<Instant> {
-        let owned @ Owned { id, link, saved, .. } = self.get(key)?;
+        let owned @ Owned { id, link, .. } = self.get(key)?;
         // What a silent worker receives is lost if it never returns.
         if self.is_moving(key)
             || self.claims.is_waiting(*id)
-            || (saved.is_some() && (link.has_ended() || link.is_silent()))
+            || (owned.outlives_worker() && (link.has_ended() || link.is_silent()))
         {
             return Some(now + MOVING_RETRY);
         }

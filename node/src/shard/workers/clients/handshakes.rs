@@ -7,7 +7,8 @@ use serde_json::Value;
 use tokio::sync::{Notify, oneshot};
 
 use super::{
-    connections::{Connections, Deferred, reason_text},
+    claims::{Candidate, Mode},
+    connections::{Connections, Deferred, Owned, reason_text},
     peers::Peers,
     resume::Saved,
 };
@@ -34,6 +35,18 @@ struct Handshake {
     is_repeated: bool,
     saved: Option<Box<Saved>>,
     route: Option<RouteKey>,
+    /// The index of the rule that has found `route`.
+    rule: u8,
+}
+
+/// Which worker a handshake needs.
+#[derive(Clone, Debug)]
+pub(crate) enum Wanted {
+    Any,
+    /// That of a routing key, which the rule with this index has found.
+    Key(RouteKey, u8),
+    /// The worker with this id, if it takes clients.
+    Worker(String),
 }
 
 /// The handshakes of one shard.
@@ -77,25 +90,45 @@ impl<'a> Handshaker<'a> {
     pub(crate) fn begin(
         &mut self,
         describe: impl FnOnce() -> Value,
-        route: Option<RouteKey>,
+        wanted: &Wanted,
         is_overdue: bool,
         now: Instant,
     ) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
-        let (link, request) = (self.choose(route, is_overdue)?.clone(), describe());
-        let (id, (verdict, decided)) = (self.connections.next_id(), oneshot::channel());
-        // The connection may have to move once its first namespace is known.
-        let may_move = link.hello().resume || self.peers.routes_by_namespace();
-        let saved = may_move.then(|| Box::new(Saved::new(&request)));
+        let (link, mode) = self.choose(wanted, is_overdue)?;
+        let (route, rule) = if let Wanted::Key(route, rule) = *wanted { (Some(route), rule) } else { (None, 0) };
+        let (verdict, decided) = oneshot::channel();
+        let id = self.connections.next_id();
+        let request = describe();
+        let saved = self.save(link, &request);
         link.add_connection();
         match route {
-            Some(route) => {
-                self.connections.claims_mut().insert(id, &link, &[(route, "")], Deferred::Handshake(request), now);
-            }
+            Some(route) => self.claim(id, link, (route, mode), request, now),
             None => link.queue(Event::Open(id, &request)),
         }
-        let handshake = Handshake { link, verdict: Some(verdict), closed: false, is_repeated: false, saved, route };
+        let handshake = Handshake {
+            link: link.clone(),
+            verdict: Some(verdict),
+            closed: false,
+            is_repeated: false,
+            saved,
+            route,
+            rule,
+        };
         self.state.offered.insert(id, handshake);
         Some((id, decided))
+    }
+
+    /// Keeps a handshake whose connection may move to another worker.
+    fn save(&self, link: &Link, request: &Value) -> Option<Box<Saved>> {
+        let may_move =
+            link.hello().resume || self.peers.routes_by_namespace() || self.env.settings.config.workers.has_late_keys();
+        may_move.then(|| Box::new(Saved::new(request)))
+    }
+
+    fn claim(&mut self, id: ConnId, link: &Arc<Link>, (route, mode): (RouteKey, Mode), request: Value, now: Instant) {
+        let claims = self.connections.claims_mut();
+        claims.insert(id, link, &[(route, "")], Deferred::Handshake(request), now);
+        claims.set_mode(id, mode);
     }
 
     /// Marks a handshake as a repetition of one that another node has accepted. A refusal then does not count in the
@@ -104,17 +137,28 @@ impl<'a> Handshaker<'a> {
         self.state.offered.get_mut(&id).into_iter().for_each(|handshake| handshake.is_repeated = true);
     }
 
-    fn choose(&self, route: Option<RouteKey>, is_overdue: bool) -> Option<&'a Arc<Link>> {
-        let (peers, rotation) = (self.peers, usize::from(self.env.context.node.0));
+    fn choose(&self, wanted: &Wanted, is_overdue: bool) -> Option<(&'a Arc<Link>, Mode)> {
+        let peers = self.peers;
         let links = peers.links().map(Arc::as_ref);
-        let least_loaded =
-            || peers.get(choice::choose(links.clone().filter(|link| !link.is_congested()), rotation)?.id());
-        let link = route.and_then(|route| peers.worker_for(route)).or_else(least_loaded);
+        let preferred = match wanted {
+            Wanted::Any => None,
+            Wanted::Key(route, _) => peers.candidate(*route, self.env.context.workers.routing().hints(), None),
+            Wanted::Worker(id) => (links.clone().find(|link| link.hello().id == *id && link.takes_clients()))
+                .map(|link| Candidate { link: link.id(), has_grant: false }),
+        };
+        let rotation = usize::from(self.env.context.node.0);
+        let least_loaded = || Some(choice::choose(links.clone().filter(|link| !link.is_congested()), rotation)?.id());
+        let link = peers.get(preferred.map(|it| it.link).or_else(least_loaded)?);
         let link = link.filter(|link| !link.is_congested() && (is_overdue || !link.is_starting()))?;
-        if route.is_none() {
+        if matches!(wanted, Wanted::Any) {
             choice::note_choice(links, link.id());
         }
-        Some(link)
+        Some((link, preferred.map_or(Mode::Claim, Candidate::mode)))
+    }
+
+    /// The worker that has been offered a handshake.
+    pub(crate) fn link_of(&self, id: ConnId) -> Option<Arc<Link>> {
+        self.state.offered.get(&id).map(|handshake| handshake.link.clone())
     }
 
     /// Is notified when [`Handshaker::begin`] may find a worker.
@@ -145,18 +189,19 @@ impl<'a> Handshaker<'a> {
     }
 
     /// Takes a handshake that is not open yet to the worker that keeps its key. Without one, it is offered anew.
-    pub(crate) fn divert(&mut self, id: ConnId, keeper: Option<LinkId>, request: Value, now: Instant) {
+    pub(crate) fn divert(&mut self, id: ConnId, candidate: Option<Candidate>, request: Value, now: Instant) {
+        let peers = self.peers;
+        let keeper =
+            candidate.and_then(|it| Some((peers.get(it.link).filter(|link| link.takes_clients())?, it.mode())));
+        let saved = keeper.and_then(|(link, _)| self.save(link, &request));
         let Some(handshake) = self.state.offered.get_mut(&id) else { return };
-        let keeper = keeper.and_then(|id| self.peers.get(id)).filter(|link| link.takes_clients());
-        let Some((keeper, route)) = keeper.zip(handshake.route) else { return handshake.verdict = None };
+        let Some(((keeper, mode), route)) = keeper.zip(handshake.route) else { return handshake.verdict = None };
         handshake.link.remove_connection();
         handshake.link.queue(Event::Closed(id, reason_text(CloseReason::TransportClose)));
         keeper.add_connection();
         handshake.link = keeper.clone();
-        handshake.saved = keeper.hello().resume.then(|| Box::new(Saved::new(&request)));
-        let claims = self.connections.claims_mut();
-        claims.insert(id, keeper, &[(route, "")], Deferred::Handshake(request), now);
-        claims.only_join(id);
+        handshake.saved = saved;
+        self.claim(id, keeper, (route, mode), request, now);
     }
 
     /// Passes a worker's decision to the task that serves the handshake.
@@ -188,9 +233,11 @@ impl<'a> Handshaker<'a> {
 
     /// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
     pub(crate) fn attach(&mut self, id: ConnId, key: ConnKey) -> bool {
-        let Some(Handshake { link, closed, saved, route, .. }) = self.state.offered.remove(&id) else { return false };
+        let Some(Handshake { link, closed, saved, route, rule, .. }) = self.state.offered.remove(&id) else {
+            return false;
+        };
         let stays = !closed && (link.is_open() || saved.is_some());
-        self.connections.insert(key, id, link, saved, route);
+        self.connections.insert(key, Owned::new(id, link, saved, route.map(|route| (route, rule))));
         stays
     }
 }

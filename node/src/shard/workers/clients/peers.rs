@@ -9,13 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use super::claims::Candidate;
 use crate::{
     metrics::{Direction, Metrics},
     worker::{
         census::Census,
         link::{Link, LinkId},
         rendezvous,
-        route::RouteKey,
+        route::{RouteKey, hints::Hints},
     },
 };
 
@@ -140,8 +141,26 @@ impl Peers {
         self.routes_by_namespace
     }
 
+    /// The worker that gets a key which no worker has: one of this instance, if possible.
     pub(crate) fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
-        self.keeper_of(route).or_else(|| rendezvous::worker(route, self.links()))
+        let own = self.links().filter(|link| !link.is_foreign() && link.takes_new_keys());
+        let own = || rendezvous::worker(route, own).filter(|_| self.resolves_ties());
+        self.keeper_of(route).or_else(own).or_else(|| rendezvous::worker(route, self.links()))
+    }
+
+    /// The worker at which a key is claimed first. A client's `present` worker is preferred for a new key.
+    pub(crate) fn candidate(&self, route: RouteKey, hints: &Hints, present: Option<LinkId>) -> Option<Candidate> {
+        let without_grant = |link: &Arc<Link>| Candidate { link: link.id(), has_grant: false };
+        let hinted = self.links().find(|link| link.keeps_keys() && hints.names(route, link.id()));
+        let present = present.and_then(|id| self.get(id)).filter(|link| link.takes_new_keys());
+        (self.keeper_of(route).map(without_grant))
+            .or(hinted.map(|link| Candidate { link: link.id(), has_grant: true }))
+            .or_else(|| present.or_else(|| self.worker_for(route)).map(without_grant))
+    }
+
+    /// Whether one of two simultaneous claims withdraws. Otherwise all nodes must claim a new key at the same worker.
+    fn resolves_ties(&self) -> bool {
+        self.links().all(|link| link.hello().keys.is_some() || !link.keeps_keys())
     }
 
     /// Returns whether a key is split or has just been, so that its connections may belong to another worker.
@@ -182,6 +201,8 @@ impl Peers {
 
     /// Whether a key belongs to another worker than `link`.
     pub(crate) fn is_elsewhere(&self, route: RouteKey, link: &Link) -> bool {
-        self.worker_for(route).is_some_and(|worker| worker.id() != link.id())
+        let may_stay = link.takes_new_keys() && self.resolves_ties();
+        let worker = if may_stay { self.keeper_of(route) } else { self.worker_for(route) };
+        worker.is_some_and(|worker| worker.id() != link.id())
     }
 }

@@ -1,7 +1,7 @@
 //! The requests by which nodes compare what none of them knows alone: the workers of each key, the addressees of
 //! external events, and the last operations of each worker.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use mesh::{NodeId, RequestError, Responder};
@@ -22,6 +22,7 @@ use crate::{
         census::{Census, Holdings, Splits},
         external::Addressees,
         journal::{UNNUMBERED, source_of},
+        route::RouteKey,
         tails::{Extract, Head, removals::Missed},
     },
 };
@@ -58,6 +59,12 @@ enum Request {
     /// Requests the bulk joins, leaves and disconnects that the worker or emitter `sender` issued after position
     /// `after`. The reply is a [`Missed`], or null if the peer keeps no recent operations of that sender.
     Removals { sender: String, after: u64 },
+    /// The worker `maker` has made this key, so connections of other workers that have only named it give it up.
+    Unused { key: RouteKey, maker: String },
+    /// The next handshake from this address is to go to `worker`, which has refused a move of that client.
+    Reconnect { address: IpAddr, worker: String },
+    /// The reply is whether the peer supervises this worker, and so can relay requests for its pages.
+    Supervises { worker: String },
 }
 
 /// Handles a peer's request. Dropping the responder refuses it.
@@ -90,8 +97,52 @@ pub(crate) fn serve(context: &Context, body: &[u8], responder: Responder) {
         Ok(Request::Removals { sender, after }) => {
             responder.answer(json(&context.workers.tails().removals(&sender, after)).into());
         }
+        Ok(request @ (Request::Unused { .. } | Request::Reconnect { .. })) => {
+            apply(context, request);
+            responder.answer(json(&()).into());
+        }
+        Ok(Request::Supervises { worker }) => {
+            responder.answer(json(&context.application.worker_ids().contains(&worker)).into());
+        }
         Err(error) => tracing::debug!(%error, "refused an undecodable request from a peer"),
     }
+}
+
+fn apply(context: &Context, request: Request) {
+    if let Request::Unused { key, maker } = request {
+        context.send_to_shards(|| WorkerMessage::GiveUpKey(key, maker.clone()));
+    } else if let Request::Reconnect { address, worker } = request {
+        context.workers.routing().expected().insert(address, worker, clock::now());
+    }
+}
+
+/// Applies a request on all nodes, without waiting for their replies.
+fn notify_all(context: &Context, request: Request) {
+    let replies = context.peer_call(KIND, &json(&request), TIMEOUT).query_all::<()>(&context.live_peers());
+    context.workers.spawn(async move { drop(replies.await) });
+    apply(context, request);
+}
+
+/// Requests that the connections of all nodes give up a key that they have only named, for the worker that has made it.
+pub(crate) fn request_unused(context: &Context, key: RouteKey, maker: &str) {
+    notify_all(context, Request::Unused { key, maker: maker.to_owned() });
+}
+
+/// Has the next handshake from an address offered to the worker that has refused that client's move.
+pub(super) fn announce_reconnect(context: &Context, address: IpAddr, worker: &str) {
+    notify_all(context, Request::Reconnect { address, worker: worker.to_owned() });
+}
+
+/// Finds the peer that supervises a worker. `None` if all have replied that they do not, or cannot relay its pages.
+pub(crate) async fn supervisor_of(context: &Context, worker: &str) -> Result<Option<NodeId>, RequestError> {
+    let call = context.peer_call(KIND, &json(&Request::Supervises { worker: worker.to_owned() }), TIMEOUT);
+    let peers = context.live_peers();
+    let replies = join_all(peers.iter().map(|node| call.query::<bool>(*node))).await;
+    if let Some(index) = replies.iter().position(|reply| matches!(reply, Ok(true))) {
+        return Ok(Some(peers[index]));
+    }
+    let mut errors = replies.into_iter().filter_map(Result::err);
+    errors.find(|error| !matches!(error, RequestError::Refused)).map_or(Ok(None), Err)
 }
 
 /// Requests the heads of a peer's tails, and compares its clock on the way.

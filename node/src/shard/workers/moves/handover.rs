@@ -4,18 +4,21 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use bytestring::ByteString;
 use protocol::{engine::session::CloseReason, socketio::Packet};
+use tokio::sync::oneshot;
 
-use super::mover::Mover;
+use super::{key_holder::KeyHolder, mover::Mover};
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{RejectReason, WorkerMove},
     policy::refusal::Refused,
+    runtime::clock,
     shard::{
+        message::reply,
         socket_ref::SocketRef,
         workers::{
             clients::{
-                claims::{Ended, Outcome, Worker},
+                claims::{Candidate, Ended, Mode, Outcome, Worker},
                 connections::{Deferred, Owned},
                 peers::Remote,
             },
@@ -26,9 +29,10 @@ use crate::{
         },
     },
     worker::{
+        ConnId,
         census::{Census, Holdings},
         event::Event,
-        link::LinkId,
+        link::{Link, LinkId},
         route::RouteKey,
     },
 };
@@ -39,6 +43,13 @@ const OTHER_WORKER: &str =
 /// Runs the steps that no longer have to wait.
 pub(crate) fn run_granted(gateway: &mut impl Host, now: Instant) {
     while let Some(ended) = next_ended(gateway, now) {
+        if let Some(key) = ended.key {
+            let hints = gateway.env().context.workers.routing().hints();
+            match ended.outcome {
+                Outcome::Granted | Outcome::Forced => hints.insert(key, ended.link.id()),
+                Outcome::Elsewhere(_) | Outcome::Lapsed | Outcome::Unreachable => hints.remove(key, ended.link.id()),
+            }
+        }
         match ended.outcome {
             Outcome::Granted => proceed(gateway, ended, now),
             Outcome::Forced => {
@@ -49,7 +60,7 @@ pub(crate) fn run_granted(gateway: &mut impl Host, now: Instant) {
                 );
                 proceed(gateway, ended, now);
             }
-            Outcome::KeptBy(keeper) => divert(gateway, ended, Some(keeper), now),
+            Outcome::Elsewhere(keeper) => divert(gateway, ended, Some(keeper), now),
             Outcome::Lapsed => divert(gateway, ended, None, now),
             Outcome::Unreachable => {
                 warn_limited!("a client's key of workers.route_by is open in a worker that has no link to this node");
@@ -57,6 +68,55 @@ pub(crate) fn run_granted(gateway: &mut impl Host, now: Instant) {
                     Some(key) => Mover::new(gateway, now).fail(key, WorkerMove::Timeout),
                     None => divert(gateway, ended, None, now),
                 }
+            }
+        }
+    }
+}
+
+/// Chooses the worker at which a task claims a key: the one that the last claim has led to, or else as for a new search.
+pub(crate) fn choose(
+    gateway: &impl Host,
+    key: RouteKey,
+    lead: Option<Candidate>,
+    present: Option<LinkId>,
+) -> Option<(Arc<Link>, Mode)> {
+    let peers = &gateway.workers().peers;
+    let lead = lead.filter(|lead| peers.get(lead.link).is_some_and(|link| link.takes_clients()));
+    let candidate = lead.or_else(|| peers.candidate(key, gateway.env().context.workers.routing().hints(), present))?;
+    Some((peers.get(candidate.link)?.clone(), candidate.mode()))
+}
+
+/// Claims a key, with the namespace for its `CLAIM`, under an id that belongs to no connection.
+pub(crate) fn claim_for_task(
+    gateway: &mut impl Host,
+    link: &Arc<Link>,
+    id: ConnId,
+    key: (RouteKey, &str),
+    mode: Mode,
+) -> oneshot::Receiver<Outcome> {
+    let (to, outcome) = oneshot::channel();
+    let claims = gateway.workers_mut().connections.claims_mut();
+    claims.insert(id, link, &[key], Deferred::Task(to), clock::now());
+    claims.set_mode(id, mode);
+    outcome
+}
+
+/// Takes a key that the worker `maker` has made from the connections of other workers that have only named it.
+pub(crate) fn give_up_unused(gateway: &mut impl Host, route: RouteKey, maker: &str, now: Instant) {
+    let connections = &gateway.workers().connections;
+    let has_key =
+        |key: &ConnKey| connections.get(*key).is_some_and(|it| it.has_key(route) && it.link.hello().id != maker);
+    for key in Vec::from_iter(connections.keys().filter(has_key)) {
+        KeyHolder::new(gateway, key, now).give_up(route);
+    }
+}
+
+/// Makes a worker that links with keys forget those that this shard has granted to others, as while it was frozen.
+pub(crate) fn revoke_regranted(Workers { peers, connections, .. }: &mut Workers, link: &Link) {
+    if link.hello().keys.is_some_and(|keys| keys > 0) {
+        for (holder, key) in connections.claims().grants().into_keys() {
+            if peers.get(holder).is_some_and(|holder| holder.keeps_keys() && holder.hello().id != link.hello().id) {
+                connections.claims_mut().revoke(link, key);
             }
         }
     }
@@ -80,13 +140,21 @@ pub(crate) fn list_keys(Workers { peers, connections, handshakes, .. }: &Workers
 /// Continues the waits for a census, and takes the connections of split keys to one worker.
 pub(crate) fn handle_census(gateway: &mut impl Host, census: Arc<Census>, now: Instant) {
     gateway.workers_mut().connections.claims_mut().tick();
+    if gateway.env().shard == 0 {
+        let Workers { peers, connections, .. } = gateway.workers_mut();
+        for (key, keeper) in &census.keepers {
+            for other in peers.links().filter(|link| link.hello().id != *keeper && link.hello().keys.is_some()) {
+                connections.claims_mut().revoke(other, *key);
+            }
+        }
+    }
     if gateway.workers_mut().peers.set_census(census) {
         gateway.handshakes().review();
         Mover::new(gateway, now).reroute();
     }
 }
 
-fn proceed(gateway: &mut impl Host, Ended { conn, link, steps, .. }: Ended<Deferred>, now: Instant) {
+fn proceed(gateway: &mut impl Host, Ended { conn, link, steps, outcome, .. }: Ended<Deferred>, now: Instant) {
     let key = gateway.workers().connections.find(link.id(), conn);
     for step in steps {
         match step {
@@ -96,6 +164,7 @@ fn proceed(gateway: &mut impl Host, Ended { conn, link, steps, .. }: Ended<Defer
                 gateway.workers_mut().connections.get_mut(socket.key).into_iter().for_each(Owned::settle);
                 connect(gateway, &socket, &packet, may_recover, now);
             }
+            Deferred::Task(to) => reply(to, outcome),
         }
     }
     if let Some(key) = key {
@@ -109,8 +178,8 @@ pub(crate) fn connect(gateway: &mut impl Host, socket: &SocketRef, packet: &Pack
     Restorer::new(gateway, now).connect(socket, auth.as_deref(), &packet.encode(), may_recover);
 }
 
-/// Takes a connection to the worker that keeps its key or, without one, back to the worker that the key hashes to.
-fn divert(gateway: &mut impl Host, ended: Ended<Deferred>, keeper: Option<LinkId>, now: Instant) {
+/// Takes a connection to the worker that keeps its key or, without one, back to the worker for a new key.
+fn divert(gateway: &mut impl Host, ended: Ended<Deferred>, keeper: Option<Candidate>, now: Instant) {
     let key = gateway.workers().connections.find(ended.link.id(), ended.conn);
     let mut refused = Vec::new();
     for step in ended.steps {
@@ -118,6 +187,7 @@ fn divert(gateway: &mut impl Host, ended: Ended<Deferred>, keeper: Option<LinkId
             Deferred::Handshake(request) => gateway.handshakes().divert(ended.conn, keeper, request, now),
             Deferred::Move => {}
             Deferred::Connect { socket, .. } => refused.push(socket),
+            Deferred::Task(to) => reply(to, ended.outcome),
         }
     }
     let Some(key) = key else { return };

@@ -7,12 +7,14 @@ use std::{sync::Arc, time::Instant};
 
 use protocol::engine::session::CloseReason;
 
+use super::key_moves;
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
-    metrics::{CauseClass, WorkerMove},
+    metrics::{CauseClass, KeyMove, WorkerMove},
     shard::workers::{
         clients::{
+            claims::Candidate,
             connections::{Deferred, Owned},
             resume::{
                 Phase, placement,
@@ -31,7 +33,7 @@ use crate::{
     worker::{
         ConnId,
         event::{Event, Restore},
-        link::{Link, LinkId},
+        link::Link,
         route::RouteKey,
         verdict::Verdict,
     },
@@ -41,6 +43,8 @@ use crate::{
 const RESTORING_MAX: usize = 256;
 /// A connection that has outlived this many workers within one move may be what ends them.
 const OFFERS_MAX: u32 = 5;
+/// The most workers at which a connection looks for its keys within one move.
+const DIVERSIONS_MAX: u32 = 16;
 /// The most workers that may refuse a connection within one move.
 const REFUSALS_MAX: usize = 3;
 
@@ -70,7 +74,10 @@ impl<'a, G: Host> Mover<'a, G> {
     }
 
     /// Takes a connection that is waiting for its key to the worker that keeps it, if there is one.
-    pub(crate) fn divert(&mut self, key: ConnKey, keeper: Option<LinkId>) {
+    pub(crate) fn divert(&mut self, key: ConnKey, keeper: Option<Candidate>) {
+        if let Some(plan) = self.gateway.workers_mut().connections.moves_mut().plan_mut(key) {
+            plan.diversions = (plan.diversions + 1).min(DIVERSIONS_MAX);
+        }
         self.redirect(key);
         if let Some(plan) = self.gateway.workers_mut().connections.moves_mut().plan_mut(key) {
             plan.keeper = keeper;
@@ -118,7 +125,8 @@ impl<'a, G: Host> Mover<'a, G> {
         } else if route.is_some_and(|route| self.is_divided(key, route)) {
             Some(Reason::Divided)
         } else {
-            (!link.is_open() || route.is_some_and(|route| peers.is_elsewhere(route, link))).then_some(Reason::Displaced)
+            let mut routes = route.iter().copied().chain(owned.routes());
+            (!link.is_open() || routes.any(|route| peers.is_elsewhere(route, link))).then_some(Reason::Displaced)
         }
     }
 
@@ -157,11 +165,15 @@ impl<'a, G: Host> Mover<'a, G> {
     }
 
     pub(crate) fn fail(&mut self, key: ConnKey, result: WorkerMove) {
-        self.gateway.env().context.metrics.worker_moves.of(result).inc();
-        warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
-        self.gateway
-            .clients_mut()
-            .explain(key, Cause::new(CauseClass::Continuity, "move_failed", result.description()));
+        if self.gateway.workers().connections.moves().is_for_key(key) {
+            let result = if result == WorkerMove::Refused { KeyMove::Refused } else { KeyMove::Failed };
+            key_moves::note_failure(self.gateway, key, result, self.now);
+        } else {
+            self.gateway.env().context.metrics.worker_moves.of(result).inc();
+            warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
+            let cause = Cause::new(CauseClass::Continuity, "move_failed", result.description());
+            self.gateway.clients_mut().explain(key, cause);
+        }
         let worker = self.gateway.workers().connections.get(key).map(|owned| owned.link.hello());
         if result == WorkerMove::Refused && !worker.is_some_and(|hello| hello.recover) {
             // Without `recover`, a recovered socket skips the middleware by default, so the client would be let in again.
@@ -199,7 +211,9 @@ impl<G: Host> Mover<'_, G> {
         let (Owned { link: from, route, reserved, .. }, plan) =
             connections.get(key).zip(connections.moves().plan(key))?;
         let (route, sockets) = (*route, self.gateway.clients().sockets_of(key));
-        let keeper = links.iter().find(|link| plan.keeper == Some(link.id()) && link.takes_clients());
+        let keeper =
+            links.iter().find(|link| plan.keeper.is_some_and(|it| it.link == link.id()) && link.takes_clients());
+        let mode = plan.keeper.filter(|_| keeper.is_some()).map(Candidate::mode);
         // A connection without sockets is routed by the CONNECT that it has sent.
         let first = reserved.first().filter(|_| sockets.is_empty()).cloned();
         let link = match route {
@@ -220,7 +234,9 @@ impl<G: Host> Mover<'_, G> {
             None if !plan.refused_by.is_empty() => self.fail(key, WorkerMove::Refused),
             None => return None,
             Some(link) if link.is_silent() || link.is_congested() => return None,
-            Some(link) if !sockets.is_empty() && !link.hello().resume => self.fail(key, WorkerMove::Timeout),
+            Some(link) if !sockets.is_empty() && !link.hello().resume && plan.for_key.is_none() => {
+                self.fail(key, WorkerMove::Timeout)
+            }
             Some(_) if route.is_some_and(|route| self.is_divided(key, route)) => {
                 close(self.gateway, key, CloseReason::Rebalanced, self.now);
             }
@@ -231,8 +247,8 @@ impl<G: Host> Mover<'_, G> {
                     self.open(key);
                 } else {
                     connections.claim(key, &keys, Deferred::Move, self.now);
-                    if let Some(conn) = keeper.and(connections.get(key)).map(|owned| owned.id) {
-                        connections.claims_mut().only_join(conn);
+                    if let Some((conn, mode)) = connections.get(key).map(|owned| owned.id).zip(mode) {
+                        connections.claims_mut().set_mode(conn, mode);
                     }
                 }
             }
@@ -291,6 +307,8 @@ impl<G: Host> Mover<'_, G> {
         let sockets = self.gateway.clients().sockets_of(key);
         for socket in &sockets {
             let rooms = rooms_of(self.gateway, socket);
+            // The socket leaves the other rooms at its admission, as if the new worker's middleware had left them.
+            let carried = key_moves::carried_rooms(self.gateway, socket, &rooms);
             let connections = &mut self.gateway.workers_mut().connections;
             let saved = connections.saved_mut(key).and_then(|saved| saved.restore(socket));
             let Some((connect, state)) = saved.filter(|(_, state)| !state.is_empty()) else {
@@ -298,10 +316,11 @@ impl<G: Host> Mover<'_, G> {
             };
             let (namespace, connect) = (&socket.namespace, &connect.encode());
             let restore =
-                Restore { namespace, socket: &socket.socket, claim: 0, rooms: &rooms, state: &state, connect };
+                Restore { namespace, socket: &socket.socket, claim: 0, rooms: &carried, state: &state, connect };
             connections.notify(key, |conn| Event::Restore(conn, &restore));
             connections.moves_mut().offer(key, namespace.clone(), rooms);
         }
+        key_moves::note_restored(self.gateway, key);
         if sockets.is_empty() {
             self.complete(key);
         }
@@ -325,12 +344,18 @@ impl<G: Host> Mover<'_, G> {
         }
         let balanced_to = plan.balance.map(|(_, to)| to).filter(|to| *to == owned.link.id());
         let link = owned.link.clone();
+        let is_for_key = plan.for_key.is_some();
         connections.origins_mut().complete(key);
-        self.gateway.tracer().moved(key, &link.hello().name);
+        self.gateway.tracer().moved(key, &link.hello().name, is_for_key);
         if let Some(link) = balanced_to {
             self.gateway.workers_mut().balance.note_moved_to(link);
         }
-        self.gateway.env().context.metrics.worker_moves.of(WorkerMove::Resumed).inc();
+        let metrics = &self.gateway.env().context.metrics;
+        if is_for_key {
+            metrics.worker_key_moves.of(KeyMove::Moved).inc();
+        } else {
+            metrics.worker_moves.of(WorkerMove::Resumed).inc();
+        }
         let Some(owned) = self.gateway.workers_mut().connections.get_mut(key) else { return };
         for socket in std::mem::take(&mut owned.reserved) {
             let connections = &mut self.gateway.workers_mut().connections;

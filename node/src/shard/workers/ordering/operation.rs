@@ -50,12 +50,23 @@ pub(crate) enum Step {
         room: RoomKey,
         join: Weak<OwnedSemaphorePermit>,
     },
+    /// Precedes a packet with a new routing key, and keeps it back until the task that takes the key has dropped `taking`.
+    AwaitKeys {
+        held: Held,
+        taking: Weak<()>,
+    },
     /// Dropping it sends the reply.
     Sync {
         key: ConnKey,
         reply: Arc<JointReply>,
     },
     Shared(Shared),
+}
+
+/// The clients whose output waits for a routing key.
+pub(crate) enum Held {
+    Connection(ConnKey),
+    Recipients(Box<Target>),
 }
 
 /// The clients that an operation can reach: the members of rooms, and those that are recovering.
@@ -113,7 +124,10 @@ impl World<Operation> for Snapshot<'_> {
                 let changes = changed_rooms(*key, action, self.recipients.selector.connections);
                 Footprint { connection: Some(*key), changes, ..Footprint::default() }
             }
-            Step::Sync { key, .. } => Footprint { connection: Some(*key), ..Footprint::default() },
+            Step::Sync { key, .. } | Step::AwaitKeys { held: Held::Connection(key), .. } => {
+                Footprint { connection: Some(*key), ..Footprint::default() }
+            }
+            Step::AwaitKeys { held: Held::Recipients(target), .. } => of_target(target),
             Step::AwaitJoin { key, room, .. } => {
                 Footprint { connection: Some(*key), changes: vec![room.clone()], ..Footprint::default() }
             }
@@ -142,6 +156,7 @@ impl World<Operation> for Snapshot<'_> {
                 !self.recipients.waits.holds_output(*key, self.now)
             }
             Step::AwaitJoin { join, .. } => join.strong_count() == 0,
+            Step::AwaitKeys { taking, .. } => taking.strong_count() == 0,
             Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),
             Step::Connection(..) | Step::Sync { .. } | Step::Shared(_) => true,
         }

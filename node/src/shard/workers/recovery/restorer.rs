@@ -3,7 +3,7 @@
 //! Invariant: the replay is computed, and the socket joins its rooms, in one step. Each operation is therefore either
 //! in the replay or applied live.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use bytestring::ByteString;
 use mesh::{
@@ -40,7 +40,7 @@ use crate::{
             state::Workers,
         },
     },
-    worker::{command::Admit, event::Event},
+    worker::{command::Admit, event::Event, link::Link},
 };
 
 type Result<T> = std::result::Result<T, RecoveryResult>;
@@ -91,6 +91,12 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Fails if the attempt has been cancelled.
     pub(crate) fn check(&self, socket: &SocketRef) -> Result<()> {
         self.attempt(socket).map(drop)
+    }
+
+    /// The worker of a connection that has no routing key of an event or of another session yet.
+    pub(crate) fn link_without_key(&self, key: ConnKey) -> Option<Arc<Link>> {
+        let owned = self.gateway.workers().connections.get(key)?;
+        owned.late_keys().is_none_or(|late| !late.has_first_rooms()).then(|| owned.link.clone())
     }
 
     /// Runs a recovering client's CONNECT through the worker's middleware, to learn its user. The returned receiver

@@ -39,7 +39,7 @@ pub(crate) fn close(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, 
 /// Output that follows is dropped. A recoverable session replays it, because the client's token does not show it.
 pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
     let connections = &gateway.workers().connections;
-    let has_receiver = connections.get(key).is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended());
+    let has_receiver = connections.get(key).is_some_and(|owned| owned.outlives_worker() || !owned.link.has_ended());
     // A client writes no event before it has a socket.
     if !has_receiver || gateway.clients().get(key).is_none_or(|connection| connection.sockets.is_empty()) {
         return close(gateway, key, reason, now);

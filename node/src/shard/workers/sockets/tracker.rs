@@ -27,7 +27,7 @@ use crate::{
             ordering::subscription::{Purpose, Subscription},
         },
     },
-    worker::{packet::Packet, reports::SocketHash, room_types::is_mark},
+    worker::{packet::Packet, reports::SocketHash, room_types::is_mark, route::RouteKey},
 };
 
 /// The time between two sessions of a shard that are all renewed at once.
@@ -75,6 +75,14 @@ impl<'a, G: Host> Tracker<'a, G> {
             trail.save(state);
             // A worker saves some time after a change, when its ack has already left.
             self.announce(socket, false);
+        }
+    }
+
+    /// Records the routing key to whose worker a recovery leads.
+    pub(crate) fn note_key(&mut self, socket: &SocketRef, key: Option<RouteKey>) {
+        if let Some(trail) = self.trail(socket) {
+            trail.set_key(key);
+            self.mark_changed(socket);
         }
     }
 

@@ -148,7 +148,7 @@ class Dispatcher:
 
     def tick(self) -> list[Job]:
         self.endings.tick()
-        self.keys.tick()
+        self.keys.report()
         jobs: list[Job] = []
         for connection, (first, *_) in list(self._evictions.items()):
             if connection.link.silent or time.monotonic() >= first.deadline:
@@ -170,6 +170,7 @@ class Dispatcher:
         jobs = [job for each in connections for job in self._enqueue(each, Closed(each.conn, _TRANSPORT_CLOSE))]
         self._open.pop(link, None)
         self._release_unopened(link, self.keys.claimants(link))
+        self.keys.remove_link(link)
         return jobs
 
     def _enqueue(self, connection: Connection, frame: Queued | Release) -> list[Job]:

@@ -60,7 +60,7 @@ class Handlers:
             with self._sockets.lock:
                 pass
         finished = None
-        if self._server.async_mode == "threading" and connection.link.resumes:
+        if self._server.async_mode == "threading" and (connection.link.resumes or connection.link.moves_sockets):
             finished = connection.last_handler = threading.Event()
 
         def run() -> None:

@@ -49,7 +49,10 @@ class Releaser:
             connection.release = None
             if connection.ended:
                 return
-            self._sockets.sessions.save(connection)
+            if frame.left is None:
+                self._sockets.sessions.save(connection)
+            else:
+                self._sockets.sessions.save_for_key(connection, frame.left)
             sockets = list(connection.sockets.values())
             if frame.optional and (running or owed or not all(socket.state for socket in sockets)):
                 connection.link.send(outgoing.released(connection.conn, kept=True))
@@ -58,10 +61,13 @@ class Releaser:
                 lost = "the ack of a handler that is still running" if running else "a callback that awaits its ack"
                 self._notices.count(f"A connection moved to another worker, which loses {lost}")
             connection.released = True
+            connection.has_left_for_key = frame.left is not None
             connection.snapshot = self._snapshot(connection)
         released_sids.set(frozenset(socket.sid for socket in sockets))
+        # After a move for a key, the sockets end for this worker's application as if their client had left.
+        reason = "transport close" if connection.has_left_for_key else MOVE_REASON
         for socket in sockets:
-            yield partial(end_socket, self._server, connection.eio_sid, socket.namespace, MOVE_REASON)
+            yield partial(end_socket, self._server, connection.eio_sid, socket.namespace, reason)
         with self._lock:
             flushed = self._links.flush()
         # Wait until all nodes have this worker's output, so that the next worker's output cannot overtake it.
@@ -79,7 +85,7 @@ class Releaser:
         and rooms from before the move.
         """
         server, snapshot, connection.snapshot = self._server, connection.snapshot, None
-        if snapshot is None or not ended:
+        if snapshot is None or not ended or connection.has_left_for_key:
             return
         with self._lock:
             connection.stand_in, connection.sessions = True, snapshot.sessions

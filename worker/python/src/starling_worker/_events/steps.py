@@ -184,7 +184,8 @@ class Steps:
                 claim, pid if is_recovered else None if frame else new_private_id()
             )
         environ = server.environ.get(connection.eio_sid, {})
-        environ.update({RESUMED: frame is not None and not is_recovered, RECOVERED: is_recovered})
+        is_resumed = frame is not None and not is_recovered and connection.assigned is None
+        environ.update({RESUMED: is_resumed, RECOVERED: is_recovered})
         connection.environ_size = 0
         returned = False
 
@@ -206,6 +207,9 @@ class Steps:
         connecting_sid.reset(token)
         _reserved_sid.set(None)
         connection.next_recoverable, connection.environ_size = None, len(environ)
+        if connection.link.moves_sockets:
+            with self._lock:
+                self._sockets.sessions.note_connected(connection, sid)
         return returned
 
     @contextmanager

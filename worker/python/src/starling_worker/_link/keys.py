@@ -1,29 +1,33 @@
-"""The routing keys (`workers.route_by`) that this worker holds. All clients with the same key go to its holder.
+"""The routing keys (`workers.route_by`) that this worker has. All clients with the same key go to that worker.
 
 Invariants:
 - The worker holds a key from the first `CLAIM` frame for it, until it has finished with every connection that has it.
-- A node grants a key to one worker only after all others have reported that they do not hold it.
-- An old worker that still serves its clients after a deploy holds an unused key for `_KEEP_SECONDS` more, unless a node
-  requests it. The key's only client can then reconnect to the same worker.
+- A node grants a key to one worker only after all others have reported that they do not have it.
+- After its last connection a key is idle. The worker still gets its clients, but gives it up if a node requests that.
 """
 
-import math
-import time
 from dataclasses import dataclass, field
 
 from .._wire import outgoing
-from .._wire.incoming import Claim, Grant, KeyFrame, Vacate
+from .._wire.fields import Json
+from .._wire.incoming import Claim, Grant, KeyFrame, Unclaim, Vacate
+from .idle_keys import IdleKeys
 from .link import Link
 
-_KEEP_SECONDS = 10
+# The namespace of a claim for an HTTP request, or for a node's search for the key's worker.
+_LOOKUP = "lookup"
 
 
 @dataclass(eq=False, slots=True)
 class Hold:
     key: str
-    claims: int = 0
-    number: int | None = None
+    number: int | None
     """The number of the grant with which a node first assigned the routing key to this worker. None until then."""
+    was_used: bool
+    """Whether a connection has had the key until its end."""
+    claims: int = 0
+    lookups: int = 0
+    """How many of the claims are lookups."""
     vacates: list[tuple[Link, Vacate]] = field(default_factory=list)
     """The nodes' unanswered requests to give up the key.
 
@@ -34,38 +38,57 @@ class Hold:
 class Keys:
     def __init__(self) -> None:
         self._holds: dict[str, Hold] = {}
+        self._idle = IdleKeys()
         self._claims: dict[tuple[Link, int], list[tuple[str, Hold]]] = {}
+        # The links whose nodes take `CONTESTED` and reports, each with its last report.
+        self._reports: dict[Link, Json] = {}
         self._highest = 0
-        self._is_keeping = False
-        # The routing keys that this worker still holds without a connection, each with its expiry time.
-        self._unclaimed: dict[Hold, float] = {}
 
     @property
-    def count(self) -> int:
-        return len(self._holds)
+    def size(self) -> int:
+        """The number of keys, held or idle."""
+        return len(self._holds) + len(self._idle)
 
-    def keep(self, is_on: bool) -> None:
-        """Sets whether this worker keeps a routing key for a while after the key's last connection has ended."""
-        self._is_keeping = is_on
-        self.tick()
+    @property
+    def open(self) -> int:
+        """The number of keys that a connection has."""
+        return sum(hold.claims > hold.lookups for hold in list(self._holds.values()))
 
-    def tick(self) -> None:
-        now = time.monotonic() if self._is_keeping else math.inf
-        for hold in [hold for hold, end in self._unclaimed.items() if end <= now]:
-            self._end(hold)
+    def add_link(self, link: Link) -> None:
+        """Adds a link whose `WELCOME` has `keys`."""
+        self._reports[link] = {}
+
+    def remove_link(self, link: Link) -> None:
+        self._reports.pop(link, None)
+
+    def report(self) -> None:
+        """Sends the numbers of keys to the nodes that lack them."""
+        if not self._reports:
+            return
+        count = self.open
+        keys = {"open": count, "idle": self.size - count, "forgotten": self._idle.forgotten}
+        for link in [link for link, last in self._reports.items() if last != keys]:
+            link.send(outgoing.timings({"keys": keys}))
+            self._reports[link] = keys
 
     def receive(self, link: Link, frame: KeyFrame) -> None:
         hold = self._holds.get(frame.key)
         match frame:
             case Claim():
-                hold = self._holds[frame.key] = hold or Hold(frame.key)
-                hold.claims += 1
-                self._unclaimed.pop(hold, None)
-                self._claims.setdefault((link, frame.conn), []).append((frame.namespace, hold))
-                link.send(outgoing.claimed(frame.conn, frame.key, granted=hold.number is not None))
+                self._claim(link, frame)
+            case Unclaim():
+                claims = self._claims.get((link, frame.conn), [])
+                if hold and ("", hold) in claims:
+                    claims.remove(("", hold))
+                    self._release(hold)
             case Vacate() if hold:
                 hold.vacates.append((link, frame))
+                if frame.may_keep and hold.number is None and link in self._reports:
+                    link.send(outgoing.contested(frame.request))
+            case Vacate(may_keep=True) if frame.key in self._idle:
+                link.send(outgoing.kept(frame.request))
             case Vacate():
+                self._idle.take(frame.key)
                 link.send(outgoing.vacated(frame.request, self._highest))
             case Grant():
                 self._highest = max(self._highest, frame.number)
@@ -76,8 +99,6 @@ class Keys:
                 if vacate.may_keep:
                     waiting.send(outgoing.kept(vacate.request))
             hold.vacates = [(waiting, vacate) for waiting, vacate in hold.vacates if not vacate.may_keep]
-            if hold.vacates and hold.claims == 0:
-                self._end(hold)
 
     def claimed_by(self, link: Link, conn: int) -> tuple[tuple[str, Hold], ...]:
         """The `workers.route_by` keys that a connection has claimed, each with its namespace."""
@@ -87,17 +108,26 @@ class Keys:
         return [conn for each, conn in self._claims if each is link]
 
     def release(self, link: Link, conn: int) -> None:
-        for _, hold in self._claims.pop((link, conn), ()):
-            hold.claims -= 1
-            if hold.claims > 0:
-                continue
-            if self._is_keeping and hold.number is not None and not hold.vacates:
-                self._unclaimed[hold] = time.monotonic() + _KEEP_SECONDS
+        for namespace, hold in self._claims.pop((link, conn), ()):
+            if namespace == _LOOKUP:
+                hold.lookups -= 1
             else:
-                self._end(hold)
+                hold.was_used = True
+            self._release(hold)
 
-    def _end(self, hold: Hold) -> None:
+    def _claim(self, link: Link, frame: Claim) -> None:
+        hold = self._holds[frame.key] = self._holds.get(frame.key) or Hold(frame.key, *self._idle.take(frame.key))
+        hold.claims += 1
+        hold.lookups += frame.namespace == _LOOKUP
+        self._claims.setdefault((link, frame.conn), []).append((frame.namespace, hold))
+        link.send(outgoing.claimed(frame.conn, frame.key, granted=hold.number is not None))
+
+    def _release(self, hold: Hold) -> None:
+        hold.claims -= 1
+        if hold.claims > 0:
+            return
         del self._holds[hold.key]
-        self._unclaimed.pop(hold, None)
+        if hold.number is not None and not hold.vacates:
+            self._idle.add(hold.key, hold.number, hold.was_used)
         for waiting, vacate in hold.vacates:
             waiting.send(outgoing.vacated(vacate.request, self._highest))

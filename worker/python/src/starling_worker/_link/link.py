@@ -58,6 +58,8 @@ class Link:
         """The number of the node that this link has reached. None until `HELLO` is in the output buffer."""
         self.resumes = options.resume
         self.recovers = options.recover
+        self.moves_sockets = False
+        """Whether the node can move a connected socket to the worker of a routing key."""
         self.draining = False
         self.has_had_clients = False
         self.is_to_own_node = False

@@ -80,7 +80,9 @@ class Links:
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def add(self, link: Link, peers: Iterable[str] = (), profile: Json | None = None, closing: bool = False) -> Link:
+    def add(
+        self, link: Link, peers: Iterable[str] = (), profile: Json | None = None, closing: bool = False, keys: int = 0
+    ) -> Link:
         """Sends `HELLO` on a new link, and adds it to the links that get every later operation."""
         if self._emitted > self._shared:
             # The new link may resend single-socket emits. A node delivers those only once an operation for all nodes
@@ -105,6 +107,7 @@ class Links:
             "peers": [peer for peer in peers if peer != self.id],
             "partial": False,
             "profile": profile,
+            "keys": keys,
         }
         dialed, stamp = self._backlog.seal(), self.removals.whole_stamp()
         link.backlog_for = lambda node: self._backlog.linked(node, dialed, stamp)

@@ -118,6 +118,8 @@ class Socket:
     """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None
     """The session state that was last sent to the node in `SAVE`."""
+    first_values: dict[tuple[str, str], bytes | None] | None = None
+    """The encoded entries of its sessions after the connect handler, if it may move to the worker of a routing key."""
     kicked: bool = False
     """The application disconnected the socket while it was being restored."""
     recoverable: Recoverable | None = None
@@ -183,6 +185,8 @@ class Connection:
     """Whether to save the session when the running handlers end, because of a join, a leave or an emit."""
     restoring: Restore | None = None
     """Set while the connect handler of a resumed or recovered socket runs."""
+    assigned: list[list[Any]] | None = None
+    """What events have assigned on the previous worker, while a socket that has moved for a routing key connects."""
     saved_identity: Identity | None = None
     """The user in the saved state of the socket that is being resumed or recovered."""
     declined: bool = False
@@ -214,6 +218,8 @@ class Connection:
     release: tuple[Release, float] | None = None
     """The node's unanswered request to release the connection to another worker, and the time of its arrival."""
     released: bool = False
+    has_left_for_key: bool = False
+    """Whether it was released for a move to the worker of a routing key."""
     snapshot: Snapshot | None = None
     unplaced: bool = False
     """Whether the connection was released for a move, and no other worker can take it yet."""

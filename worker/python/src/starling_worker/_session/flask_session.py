@@ -24,6 +24,11 @@ def copy_environ(environ: Mapping[str, Any]) -> dict[str, Any]:
     return {name: copy.copy(value) if name == COPY else value for name, value in dict(environ).items()}
 
 
+def managed(values: Mapping[Any, Any]) -> Any:
+    """A connection's copy of `flask.session` with these values."""
+    return importlib.import_module("flask_socketio")._ManagedSession(values)
+
+
 class CookieSession:
     """The Flask session as loaded now from the handshake's cookie. The constructor runs application code."""
 
@@ -63,4 +68,4 @@ class CookieSession:
         if self._is_remembered and _LOGIN_USER not in self._values:
             # Drop the user that Flask-Login took from its remember-me cookie, so that it checks that cookie again.
             merged.pop(_LOGIN_USER, None)
-        return importlib.import_module("flask_socketio")._ManagedSession(merged)
+        return managed(merged)

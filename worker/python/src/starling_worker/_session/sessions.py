@@ -1,6 +1,6 @@
 """Keeps each socket's session saved on its node, and restores it for a resumed or recovered socket."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from .._base.identity import Identity
@@ -9,6 +9,7 @@ from .._wire import outgoing
 from .._wire import state as _state
 from .._wire.incoming import Restore
 from . import flask_session
+from .assignments import Assignments
 from .connection import Admission, Connection, Socket
 from .reports import Renewals, Reports
 
@@ -42,6 +43,7 @@ class Sessions:
     def __init__(self, server: Any, reports: Reports) -> None:
         self._server = server
         self._reports = reports
+        self._assignments = Assignments(server)
         self._touched: set[Connection] = set()
         self._sweep: list[Connection] = []
         self._reported: set[str] = set()
@@ -96,11 +98,31 @@ class Sessions:
             connection.awaits_save = False
             self.save(connection)
 
+    def note_connected(self, connection: Connection, sid: str) -> None:
+        """Called after a connect handler. Repeats the assignments of a socket that has moved for a routing key."""
+        for socket in connection.sockets.values():
+            if socket.sid == sid:
+                self._assignments.note_connected(socket, connection.assigned or [])
+        connection.assigned = None
+
+    def save_for_key(self, connection: Connection, left: Collection[str]) -> None:
+        """Sends the states for a move to the worker of a routing key. `left` has the keys and rooms that stay behind."""
+        for socket in connection.sockets.values():
+            if socket.admission is Admission.DONE:
+                moving = self._describe(socket) | {"assigned": self._assignments.of(socket, left)}
+                # The session may be recovered from this state, if the client is lost during the move.
+                whole = socket.recoverable and self._encode(moving | self._values(socket))
+                state = whole or self._encode(moving)
+                connection.link.send(outgoing.save(connection.conn, socket.namespace, state))
+
     def encode(self, socket: Socket) -> bytes:
         """Encodes a socket's session for its node, or returns no bytes if it cannot be saved.
 
         The secret recovery id is left out, because the nodes write the state to disk.
         """
+        return self._encode(self._values(socket) | self._describe(socket))
+
+    def _values(self, socket: Socket) -> dict[str, Any]:
         connection = socket.connection
         saved = {"socketio": connection.sessions.get(socket.namespace, {})}
         flask = self._server.environ.get(connection.eio_sid, {}).get(flask_session.COPY)
@@ -108,14 +130,21 @@ class Sessions:
             saved["flask"] = dict(flask)
         if connection.cookie_session:
             saved["cookie"] = connection.cookie_session.digests
-        if connection.additions is not None:
-            saved["request"] = connection.additions
         if connection.added_entries:
             saved["entries"] = sorted(connection.added_entries)
+        return saved
+
+    def _describe(self, socket: Socket) -> dict[str, Any]:
+        saved: dict[str, Any] = {}
+        if socket.connection.additions is not None:
+            saved["request"] = socket.connection.additions
         if socket.recoverable:
             saved["claim"] = socket.recoverable.claim
         if socket.identity:
             saved["identity"] = list(socket.identity)
+        return saved
+
+    def _encode(self, saved: dict[str, Any]) -> bytes:
         try:
             return _state.encode(saved)
         except ValueError as error:
@@ -132,6 +161,12 @@ class Sessions:
         claim: int | None = frame.claim or saved.get("claim")
         if claim is not None and not connection.link.recovers:
             raise ValueError("it is recoverable, and this worker does not have the option recover")
+        connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
+        if "assigned" in saved and not frame.recovers:
+            connection.assigned = saved["assigned"]
+            return claim
+        if "assigned" in saved and "socketio" not in saved:
+            raise ValueError("its session was not saved")
         if flask_session.APP in environ:
             cookie = connection.cookie_session
             if cookie is None or cookie.is_void(saved.get("cookie")):
@@ -141,7 +176,6 @@ class Sessions:
         connection.sessions[frame.namespace] = saved.get("socketio", {})
         if not frame.recovers:
             connection.added_entries |= frozenset(saved.get("entries", ()))
-        connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
         return claim
 
     def empty(self, socket: Socket) -> None:

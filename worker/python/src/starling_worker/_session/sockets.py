@@ -58,7 +58,8 @@ class Sockets:
         self._stand_ins: dict[tuple[Hashable, str], Socket] = {}
         self._pending: set[Socket] = set()
         self._leaving: dict[tuple[Hashable, str], Connection] = {}
-        self._released: OrderedDict[Hashable, None] = OrderedDict()
+        # The ids of the sockets that have moved away, each with whether that was for a routing key.
+        self._released: OrderedDict[Hashable, bool] = OrderedDict()
         self._has_aliases = False
 
     def find(self, sid: Hashable, namespace: str) -> Socket | None:
@@ -122,7 +123,7 @@ class Sockets:
             self._pending.discard(socket)
             if socket.connection.released:
                 self._leaving[sid, namespace] = socket.connection
-                self._released[sid] = None
+                self._released[sid] = socket.connection.has_left_for_key
                 if len(self._released) > _MAX_RELEASED:
                     self._released.popitem(last=False)
 
@@ -233,7 +234,8 @@ class Sockets:
     def can_disconnect(self, sid: str, namespace: str) -> bool:
         """Whether the server must disconnect the socket itself. The nodes disconnect a socket of another worker."""
         with self.lock:
-            if sid in released_sids.get():
+            # A task that disconnects a client which has not joined in time knows nothing of its join in another worker.
+            if sid in released_sids.get() or self._released.get(sid):
                 return False
             if stand_in := self._own_stand_in(sid, namespace):
                 stand_in.kicked = True

@@ -1,6 +1,6 @@
 """The frames that a node sends to a worker."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from .._base.errors import ProtocolError
@@ -69,6 +69,8 @@ class Release(NamedTuple):
     conn: int
     timeout_ms: int
     optional: bool
+    left: Sequence[str] | None = None
+    """Present for a move to the worker of a routing key: the keys and rooms that stay behind."""
 
 
 class Moved(NamedTuple):
@@ -93,6 +95,11 @@ class Claim(NamedTuple):
     conn: int
     key: str
     namespace: str
+
+
+class Unclaim(NamedTuple):
+    conn: int
+    key: str
 
 
 class Vacate(NamedTuple):
@@ -201,7 +208,7 @@ Envelope = Dialed | FromOne | Silence | Ended
 ConnectionFrame = (
     Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
 )
-KeyFrame = Claim | Vacate | Grant
+KeyFrame = Claim | Unclaim | Vacate | Grant
 LinkFrame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Probe | Removals
 Frame = LinkFrame | Envelope | KeyFrame | ConnectionFrame
 
@@ -245,6 +252,8 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     44: lambda r, _: Ended(r.u32(), r.u8(), r.text()),
     46: lambda _, __: Probe(),
     50: lambda r, _: Removals(r.items(lambda: (r.u64(), r.u64()))),
+    51: lambda r, _: Release(r.u64(), r.u32(), optional=False, left=r.items(r.text)),
+    52: lambda r, _: Unclaim(r.u64(), r.text()),
 }
 
 # RELAYED, ADMITTED and DROPPED serve features that python-socketio does not have. PING only keeps the link alive.

@@ -252,6 +252,10 @@ def claimed(conn: int, key: str, granted: bool) -> bytes:
     return frame(96, u64(conn), text(key), u8(granted))
 
 
+def contested(request: int) -> bytes:
+    return frame(127, u32(request))
+
+
 def kept(request: int) -> bytes:
     return frame(98, u32(request))
 

@@ -101,7 +101,10 @@ fn a_worker_that_may_keep_keys_only_after_its_vacate_gets_one_locate() {
     assert_eq!((rig.at(2), rig.sent()), (None, [None, None]));
     rig.claims.handle_kept(LinkId(0), VacateId::new(0, 1));
     let ended = rig.claims.next_ended(&std::iter::empty(), |_, _| Remote::Free, rig.start);
-    assert_eq!(ended.map(|ended| ended.outcome), Some(Outcome::KeptBy(LinkId(0))));
+    assert_eq!(
+        ended.map(|ended| ended.outcome),
+        Some(Outcome::Elsewhere(Candidate { link: LinkId(0), has_grant: true }))
+    );
 }
 
 #[test]
@@ -123,5 +126,5 @@ fn a_key_of_a_worker_that_only_other_nodes_reach_is_never_granted() {
         let now = rig.start + Duration::from_secs(seconds);
         rig.claims.next_ended(&std::iter::empty(), |_, _| Remote::Held, now).map(|ended| ended.outcome)
     });
-    assert_eq!((outcomes, rig.sent()), ([None, None, Some(Outcome::Unreachable)], [None, None]));
+    assert_eq!((outcomes, rig.sent()), ([None, Some(Outcome::Unreachable), None], [None, None]));
 }

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 use protocol::engine::session::CloseReason;
 use thin_vec::ThinVec;
 
+use super::late_keys::LateKeys;
 use crate::{
     shard::{
         socket_ref::SocketRef,
@@ -14,7 +15,14 @@ use crate::{
             resume::{Saved, transitions::Portable},
         },
     },
-    worker::{ConnId, link::Link, route::RouteKey},
+    worker::{
+        ConnId,
+        link::Link,
+        route::{
+            RouteKey,
+            rules::{AckRules, Match},
+        },
+    },
 };
 
 /// The steps of a graceful close.
@@ -36,9 +44,13 @@ pub(crate) struct Owned {
     /// The namespaces in which the connection's socket has left the room of its own socket id.
     pub(crate) outside_own_room: ThinVec<ByteString>,
     /// The data needed to open this connection at another worker. Kept only if the connection can survive its worker's
-    /// exit, or if its worker will be chosen by a CONNECT that has not arrived yet.
+    /// exit, or if a later packet may choose its worker.
     pub(crate) saved: Option<Box<Saved>>,
+    /// The routing key that selects its worker.
     pub(crate) route: Option<RouteKey>,
+    /// The index of the rule of `workers.route_by` that has found `route`.
+    pub(crate) rule: u8,
+    pub(super) late: Option<Box<LateKeys>>,
     /// When `workers.route_by` routes by namespace: the routing keys of the namespaces that this connection has used.
     /// Its worker keeps ownership of those keys until the connection leaves.
     pub(crate) claimed: ThinVec<RouteKey>,
@@ -47,15 +59,84 @@ pub(crate) struct Owned {
 }
 
 impl Owned {
-    /// Frees the saved handshake data if it was kept only to route the connection to its first worker. Call this once
-    /// the connection has reached that worker.
+    pub(crate) fn new(id: ConnId, link: Arc<Link>, saved: Option<Box<Saved>>, route: Option<(RouteKey, u8)>) -> Owned {
+        Owned {
+            id,
+            link,
+            reserved: ThinVec::new(),
+            outside_own_room: ThinVec::new(),
+            saved,
+            route: route.map(|(key, _)| key),
+            rule: route.map_or(0, |(_, rule)| rule),
+            late: None,
+            claimed: ThinVec::new(),
+            ending: None,
+            reconnects: Reconnects::default(),
+        }
+    }
+
+    /// Frees the saved handshake data if it was kept only to route the connection to the worker of its first namespace.
+    /// Call this once the connection has reached that worker.
     pub(crate) fn settle(&mut self) {
-        self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
+        self.saved.take_if(|_| !self.claimed.is_empty() && !self.link.hello().resume);
     }
 
     /// The routing keys (`workers.route_by`) that this connection's worker must own on its behalf.
     pub(crate) fn routes(&self) -> impl Iterator<Item = RouteKey> {
-        self.route.filter(|_| self.claimed.is_empty()).into_iter().chain(self.claimed.iter().copied())
+        let first = self.route.filter(|_| self.claimed.is_empty());
+        let late = self.late.iter().flat_map(|late| late.keys());
+        first.into_iter().chain(self.claimed.iter().copied()).chain(late)
+    }
+
+    pub(crate) fn has_key(&self, key: RouteKey) -> bool {
+        self.route == Some(key) || self.late.as_ref().is_some_and(|late| late.keys().any(|other| other == key))
+    }
+
+    /// Adds a key after the handshake. Returns the key that the connection must give up for it, if any.
+    pub(crate) fn add_key(&mut self, found: &Match<'_>, routes: bool) -> Option<RouteKey> {
+        let late = self.late.get_or_insert_default();
+        if let Some(first) = self.route.filter(|_| late.keys().next().is_none()) {
+            late.insert(first, "", None);
+        }
+        if routes {
+            self.route = Some(found.key);
+            self.rule = found.rule;
+        }
+        late.insert(found.key, &found.text, self.route)
+    }
+
+    pub(crate) fn remove_key(&mut self, key: RouteKey) {
+        let late = self.late.get_or_insert_default();
+        late.retain(|other| other != key);
+        if self.route == Some(key) {
+            self.route = late.keys().last();
+        }
+    }
+
+    pub(crate) fn late_keys(&self) -> Option<&LateKeys> {
+        self.late.as_deref()
+    }
+
+    pub(crate) fn late_keys_mut(&mut self) -> &mut LateKeys {
+        self.late.get_or_insert_default()
+    }
+
+    /// The rules that read the worker's ack with this id, if any.
+    pub(crate) fn take_ack(&mut self, namespace: &str, id: u64) -> Option<AckRules> {
+        self.late.as_mut()?.take_ack(namespace, id)
+    }
+
+    /// Forgets the keys that only its last worker has had for it.
+    pub(super) fn keep_only_route(&mut self) {
+        self.claimed.clear();
+        if let Some(late) = &mut self.late {
+            late.retain(|key| Some(key) == self.route);
+        }
+    }
+
+    /// Whether the connection goes on at another worker if its own ends.
+    pub(crate) fn outlives_worker(&self) -> bool {
+        self.saved.is_some() && self.link.hello().resume
     }
 
     pub(crate) fn portable(&self) -> Portable {

@@ -9,6 +9,7 @@ use bytestring::ByteString;
 
 use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
+    shard::workers::clients::{claims::Candidate, connections::Role},
     worker::link::LinkId,
 };
 
@@ -35,7 +36,11 @@ pub(crate) struct Plan {
     pub(crate) balance: Option<(LinkId, LinkId)>,
     pub(crate) refused_by: Vec<LinkId>,
     /// The worker that has replied that it keeps the connection's key.
-    pub(crate) keeper: Option<LinkId>,
+    pub(crate) keeper: Option<Candidate>,
+    /// How often a worker has replied so.
+    pub(crate) diversions: u32,
+    /// Set if the connection moves because of a key in one of its packets.
+    pub(crate) for_key: Option<Role>,
 }
 
 struct Move {
@@ -84,12 +89,22 @@ impl Moves {
         Some(self.moves.get(&key)?.phase)
     }
 
+    /// The number of workers that the connection was offered to, without those at which it has only looked for its key.
     pub(crate) fn offers(&self, key: ConnKey) -> u32 {
-        self.moves.get(&key).map_or(0, |it| it.offers)
+        self.moves.get(&key).map_or(0, |it| it.offers.saturating_sub(it.plan.diversions))
     }
 
     pub(crate) fn plan(&self, key: ConnKey) -> Option<&Plan> {
         Some(&self.moves.get(&key)?.plan)
+    }
+
+    /// Whether the connection moves because of a key in one of its packets.
+    pub(crate) fn is_for_key(&self, key: ConnKey) -> bool {
+        self.plan(key).is_some_and(|plan| plan.for_key.is_some())
+    }
+
+    pub(crate) fn is_leaving_for_key(&self, key: ConnKey) -> bool {
+        self.is_for_key(key) && self.phase(key) == Some(Phase::Releasing)
     }
 
     pub(crate) fn plan_mut(&mut self, key: ConnKey) -> Option<&mut Plan> {
@@ -111,7 +126,7 @@ impl Moves {
     }
 
     pub(crate) fn set(&mut self, key: ConnKey, phase: Phase, now: Instant) {
-        let offers = self.offers(key) + u32::from(phase == Phase::Offered);
+        let offers = self.moves.get(&key).map_or(0, |it| it.offers) + u32::from(phase == Phase::Offered);
         let plan = self.plan_mut(key).map(std::mem::take).unwrap_or_default();
         self.end(key);
         self.moves.insert(key, Move { phase, since: now, offers, plan, has_admitted: false, pending: Vec::new() });

@@ -88,7 +88,7 @@ mod tests {
         let links = links(&[5, 9, 0]);
         let worker = |refused_by: &[u64]| {
             let refused_by = refused_by.iter().copied().map(LinkId).collect();
-            planned(&links, &Plan { balance: Some((LinkId(1), LinkId(2))), refused_by, keeper: None })
+            planned(&links, &Plan { balance: Some((LinkId(1), LinkId(2))), refused_by, ..Plan::default() })
                 .map(|link| link.id().0)
         };
         assert_eq!([&[][..], &[2], &[2, 1], &[2, 1, 0]].map(worker), [Some(2), Some(1), Some(0), None]);

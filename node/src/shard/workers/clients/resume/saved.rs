@@ -61,6 +61,13 @@ impl Saved {
         }
     }
 
+    /// Drops the states, because the sockets' worker will not keep them up to date.
+    pub(crate) fn forget_states(&mut self) {
+        for socket in &mut self.sockets {
+            socket.state = Bytes::new();
+        }
+    }
+
     /// A socket's CONNECT packet and its state, which is empty if there is none.
     pub(crate) fn restore(&mut self, socket: &SocketRef) -> Option<(Packet, Bytes)> {
         self.socket_mut(&socket.socket)?.acks.change_worker();

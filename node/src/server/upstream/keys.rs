@@ -1,0 +1,110 @@
+//! Applies the rules of `workers.route_by` to a request for the application, and to its response.
+//!
+//! Invariant: a response leaves only when its worker has the keys in it.
+
+use std::{borrow::Cow, io, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::join_all, stream};
+use http::{Response, Uri, header, request};
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use hyper::body::{Body as _, Frame};
+
+use crate::{
+    logging::log_limit::warn_limited,
+    net::http_client::streaming::Stream,
+    shard::{
+        Shard,
+        key_task::{self, Claim, NotFound},
+    },
+    worker::{
+        link::Link,
+        route::{LOOKUP, RouteKey, rules::Rules},
+    },
+};
+
+/// The largest body that is searched for keys.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The routing keys of one request.
+#[derive(Default)]
+pub(super) struct RequestKeys {
+    keys: Vec<RouteKey>,
+    is_websocket: bool,
+    /// The request's path, if a rule reads its response.
+    read_path: Option<String>,
+}
+
+impl RequestKeys {
+    /// If a rule reads the response, this changes the request so that the application does not compress that.
+    pub(super) fn of(shard: &Shard, head: &mut request::Parts, is_websocket: bool) -> RequestKeys {
+        let context = shard.context();
+        let settings = context.settings();
+        if !settings.config.workers.has_keys() || !settings.config.workers.serve_http {
+            return RequestKeys::default();
+        }
+        let rules = Rules::of(&settings.config);
+        let read_path = rules.reads_reply(head.uri.path()).then(|| head.uri.path().to_owned());
+        if read_path.is_some() {
+            head.headers.remove(header::ACCEPT_ENCODING);
+        }
+        let matches = rules.in_request(&head.uri, &head.headers);
+        context.workers.routing().activity().count(&matches);
+        RequestKeys { keys: matches.iter().map(|found| found.key).collect(), is_websocket, read_path }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// Finds the worker of the first key, and gives it the others that no worker has.
+    pub(super) async fn claim(&self, shard: &Shard) -> Result<Claim, NotFound> {
+        let (first, further) = self.keys.split_first().ok_or(NotFound::NoWorker)?;
+        let namespace = if self.is_websocket { "" } else { LOOKUP };
+        let claim = key_task::find(shard, *first, namespace, None).await?;
+        join_all(further.iter().map(|key| key_task::add_further(shard, claim.link(), *key, namespace))).await;
+        Ok(claim)
+    }
+
+    pub(super) fn reads_response(&self) -> bool {
+        self.read_path.is_some()
+    }
+
+    /// Gives a worker the keys in its response: in the body after a success, or in the target of a redirect.
+    pub(super) async fn take_from(&self, shard: &Shard, link: &Arc<Link>, response: &mut Response<Stream>) {
+        let Some(path) = &self.read_path else { return };
+        let settings = shard.context().settings().clone();
+        let rules = Rules::of(&settings.config);
+        let body = if response.status().is_success() { peek(response.body_mut()).await } else { None };
+        let text = body.as_deref().map_or(Cow::default(), String::from_utf8_lossy);
+        let mut matches = if text.is_empty() { Default::default() } else { rules.in_reply(path, &text) };
+        if let Some(target) = response.headers().get(header::LOCATION).and_then(|it| Uri::try_from(it.as_bytes()).ok())
+        {
+            matches.extend(rules.in_redirect(path, &target));
+        }
+        shard.context().workers.routing().activity().count(&matches);
+        join_all(matches.iter().map(|found| key_task::take(shard, link, found.key))).await;
+    }
+}
+
+/// Returns a copy of a whole body, which stays readable. `None` if it is too large, or breaks off.
+async fn peek(body: &mut Stream) -> Option<Vec<u8>> {
+    let mut frames: Vec<io::Result<Frame<Bytes>>> = Vec::new();
+    let mut copy = Vec::new();
+    let is_whole = loop {
+        if copy.len() > BODY_BYTES_MAX || body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+            warn_limited!("not reading a response for keys of workers.route_by: it is larger than 1 MiB");
+            break false;
+        }
+        let Some(frame) = body.frame().await else { break true };
+        let is_broken = frame.is_err();
+        copy.extend(frame.iter().filter_map(Frame::data_ref).flatten());
+        frames.push(frame);
+        if is_broken {
+            break false;
+        }
+    };
+    let rest = BodyStream::new(std::mem::take(body));
+    *body = StreamBody::new(stream::iter(frames).chain(rest)).boxed_unsync();
+    is_whole.then_some(copy)
+}
