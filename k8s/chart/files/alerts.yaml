@@ -70,6 +70,14 @@ spec:
             summary: "the cluster has the problem {{ $labels.kind }}: run starling status"
             runbook: docs/how-to/runbook.md#starlingdegraded
 
+        - alert: StarlingKeyCollision
+          # A node reports each collision for five minutes.
+          expr: max by (namespace, starling_cluster) (starling_problems{kind="key_collision"}) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: "two processes have made the same key of workers.route_by"
+            runbook: docs/how-to/runbook.md#starlingkeycollision
+
         - alert: StarlingMessagesDropped
           # Excludes volatile messages, and messages dropped with a slow client's connection.
           expr: sum without (reason) (rate(starling_dropped_total{reason=~"mailbox|mesh|store"}[2m])) > 0

@@ -434,6 +434,21 @@ tests:
       - {series: 'starling_problems{namespace="chat",instance="a",kind="events_withheld"}', values: '0x7 1x2 0x10'}
     promql_expr_test: *none_at_10m
 
+  - name: "StarlingKeyCollision fires: one collision, which all nodes report"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="key_collision"}', values: '0x7 1x4 0x10'}
+      - {series: 'starling_problems{namespace="chat",instance="b",kind="key_collision"}', values: '0x7 1x4 0x10'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingKeyCollision"}', value: 1}]}
+
+  - name: "StarlingKeyCollision is quiet: a move was refused"
+    interval: 1m
+    input_series:
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="key_collision"}', values: '0x20'}
+      - {series: 'starling_problems{namespace="chat",instance="a",kind="moves_refused"}', values: '1x20'}
+    promql_expr_test: *none_at_10m
+
   - name: "StarlingDegraded fires: a step away from Redis was skipped"
     interval: 1m
     input_series:
