@@ -8,12 +8,13 @@
 //! | `ledger` | The events that were sent, and those that each session has received |
 //! | `causality` | Which events must precede which |
 //! | `rooms` | The rooms of the chat, and their members |
+//! | `games` | What a single process would do with the events that name games |
 //! | `faults` | Which clients a fault concerns, and for how long |
 //! | `worker_chat` | The application |
 //! | `node`, `config`, `network` | A node on the simulated clock, its configuration, and the mesh between the nodes |
 //! | `worker`, `worker_keys`, `worker_link`, `frames` | A worker, as the protocol's reference specifies it |
 //! | `worker_dialler`, `worker_transport` | A worker's sockets and carried links, and the choice between them |
-//! | `client`, `backend` | A polling client, and the callers of the emitters' route and of the HTTP API |
+//! | `client`, `player`, `backend` | A polling client, its events for games, and the callers of the emitters' route and of the HTTP API |
 //!
 //! `tests/docs/simulation.md` describes the faults and the limits of the model.
 
@@ -25,11 +26,13 @@ mod client;
 mod config;
 mod faults;
 mod frames;
+mod games;
 mod ledger;
 mod link_checks;
 mod network;
 mod node;
 mod plan;
+mod player;
 mod rooms;
 mod worker;
 mod worker_chat;
@@ -174,6 +177,16 @@ fn streams() {
 #[test]
 fn chains() {
     check(Scenario::Chains);
+}
+
+#[test]
+fn games() {
+    check(Scenario::Games);
+}
+
+#[test]
+fn splits() {
+    check(Scenario::Splits);
 }
 
 #[test]

@@ -16,12 +16,17 @@ const WAIT_MAX: Ms = 3_000;
 
 pub(super) fn each_key_has_one_worker(workers: &[Worker]) -> Result<(), String> {
     let mut holders = BTreeMap::new();
-    for (key, worker) in workers.iter().flat_map(|worker| worker.keys().map(|key| (key, worker.number))) {
+    for (key, worker) in workers.iter().flat_map(|worker| worker.open_keys().map(|key| (key, worker.number))) {
         if let Some(other) = holders.insert(key, worker) {
             return Err(format!("the workers {other} and {worker} both have the key {key}"));
         }
     }
     Ok(())
+}
+
+pub(super) fn no_claim_is_left(workers: &[Worker]) -> Result<(), String> {
+    let worker = workers.iter().find(|worker| worker.has_stray_claim());
+    worker.map_or(Ok(()), |worker| Err(format!("worker {} has a claim without a connection", worker.number)))
 }
 
 /// Every client is connected and has all its events and acks, and the application knows who is online.
@@ -50,6 +55,9 @@ pub(super) fn nothing_was_needless(plan: &Plan, network: &Network, ledger: &Ledg
             ("closes for a gap", sum(|it| WorkerGap::ALL.iter().map(|gap| it.worker_gap_closes.of(*gap).get()).sum())),
             ("forced handovers", sum(|it| it.worker_handovers_forced.get())),
         ]);
+    }
+    if plan.scenario == Scenario::Games {
+        counts.push(("forced handovers", sum(|it| it.worker_handovers_forced.get())));
     }
     if plan.features.causal {
         counts.push(("waits for a cause that timed out", sum(|it| it.worker_cause_timeouts.get())));

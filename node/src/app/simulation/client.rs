@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::{
-    ledger::{DELAY_MAX, Ledger},
+    games::Input,
+    ledger::Ledger,
     network::Network,
     plan::{DOCUMENTS, Features, Ms, NODES, Rng, START},
-    rooms,
+    player, rooms,
 };
 use crate::{
     metrics::WorkerGap,
@@ -23,6 +24,8 @@ use crate::{
 };
 
 const CONNECT_TIMEOUT: Ms = 20_000;
+/// The most events without an ack in a run with games.
+const PIPELINE_MAX: usize = 3;
 
 struct Transport {
     node: usize,
@@ -34,6 +37,7 @@ struct Transport {
     unacked: BTreeMap<u64, Ms>,
     /// The events with lower ack ids were sent before the end of a fault that concerns the client.
     exempt_acks: u64,
+    first_ack: u64,
 }
 
 impl Transport {
@@ -62,6 +66,8 @@ pub(super) struct Client {
     next_ack: u64,
     /// The topics that it has requested to join.
     topics: Vec<String>,
+    /// The game that its session has joined last, if that is certain.
+    game: Option<String>,
     /// The payload of its next CONNECT.
     auth: Value,
     session: Option<usize>,
@@ -75,7 +81,18 @@ impl Client {
         let route = features.route_by.then(|| RouteKey::of(&(number % DOCUMENTS).to_le_bytes()));
         let (auth, connect_at) =
             (json!({"user": format!("client {number}"), "number": number}), Some(START + rng.within(0..200)));
-        Client { number, route, rng, next_ack: 0, topics: Vec::new(), auth, session: None, transport: None, connect_at }
+        Client {
+            number,
+            route,
+            rng,
+            next_ack: 0,
+            topics: Vec::new(),
+            game: None,
+            auth,
+            session: None,
+            transport: None,
+            connect_at,
+        }
     }
 
     pub(super) fn user(&self) -> &str {
@@ -109,6 +126,29 @@ impl Client {
         self.next_ack += 1;
     }
 
+    /// Sends an event for a game, or a message to `room`.
+    pub(super) fn play(&mut self, room: &str, ledger: &mut Ledger) {
+        let event = player::next_event(self.number, room, &ledger.games, &mut self.rng, ledger.now);
+        self.send_for_game(&event, ledger);
+    }
+
+    pub(super) fn send_for_game(&mut self, event: &Value, ledger: &mut Ledger) {
+        let Some(transport) = self.transport.as_mut().filter(|it| it.is_connected && it.unacked.len() < PIPELINE_MAX)
+        else {
+            return;
+        };
+        ledger.note(format!("client {} sends {}{event}", self.number, self.next_ack));
+        let names_game = event[0] == "join";
+        if names_game {
+            self.game = event[1].as_str().map(str::to_owned);
+        }
+        let input = Input { connection: transport.first_ack, game: self.game.clone(), names_game };
+        ledger.games.send(self.number, self.next_ack, input, ledger.now);
+        transport.post(format!("42{}{event}", self.next_ack));
+        transport.unacked.insert(self.next_ack, ledger.now);
+        self.next_ack += 1;
+    }
+
     pub(super) fn awaits_ack(&self) -> bool {
         self.transport.as_ref().is_some_and(|transport| !transport.unacked.is_empty())
     }
@@ -130,6 +170,7 @@ impl Client {
     pub(super) fn disconnect(&mut self, ledger: &mut Ledger) {
         let Some(transport) = self.transport.take() else { return };
         ledger.note(format!("{} is disconnected from node {}", self.user(), transport.node));
+        self.game.take_if(|_| !transport.unacked.is_empty());
         transport.request(|sid| HttpMessage::GetAborted { sid, lost: true });
         self.connect_at = self.connect_at.map(|_| ledger.now + self.rng.within(0..300));
     }
@@ -149,18 +190,20 @@ impl Client {
                     is_connected: false,
                     unacked: BTreeMap::new(),
                     exempt_acks: 0,
+                    first_ack: self.next_ack,
                 }
             });
             return Ok(());
         };
+        let delay_max = ledger.delay_max();
         if ledger.faults.concern(self.number) {
             transport.exempt_acks = self.next_ack;
         } else {
             let overdue =
-                transport.unacked.extract_if(..transport.exempt_acks, |_, sent| ledger.now > *sent + DELAY_MAX);
+                transport.unacked.extract_if(..transport.exempt_acks, |_, sent| ledger.now > *sent + delay_max);
             ledger.lost_acks += overdue.count() as u64;
         }
-        if transport.unacked.values().any(|sent| ledger.now > sent + DELAY_MAX) && !ledger.may_delay(self.number) {
+        if transport.unacked.values().any(|sent| ledger.now > sent + delay_max) && !ledger.may_delay(self.number) {
             return Err(format!("client {} waits for an ack as a bystander", self.number));
         }
         let may_wait =
@@ -195,6 +238,7 @@ impl Client {
             "6" => {}
             "40" => {
                 if body["pid"].is_null() || body["pid"] != self.auth["pid"] {
+                    self.game = None;
                     self.session =
                         Some(ledger.begin_session(self.number, body["sid"].as_str().unwrap().to_owned(), began));
                 }
@@ -206,12 +250,18 @@ impl Client {
                 if body[2].is_string() {
                     self.auth["offset"] = body[2].clone();
                 }
-                ledger.receive(self.session.unwrap(), body[1].as_u64().unwrap().try_into().unwrap())?;
+                match body[1].as_str() {
+                    Some(game) => ledger.games.publish(game),
+                    None => ledger.receive(self.session.unwrap(), body[1].as_u64().unwrap().try_into().unwrap())?,
+                }
             }
             _ => {
                 let sent = kind.strip_prefix("43").and_then(|id| transport.unacked.remove(&id.parse().ok()?));
                 let sent = sent.ok_or_else(|| format!("client {} got the unexpected packet {packet}", self.number))?;
                 ledger.longest_wait = ledger.longest_wait.max(ledger.now - sent);
+                if let Some(game) = body[0].as_str() {
+                    ledger.games.publish(game);
+                }
             }
         }
         self.session().into_iter().for_each(|session| ledger.note_connected(session));

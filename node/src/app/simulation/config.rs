@@ -1,6 +1,9 @@
 //! The configuration of a simulated node: the defaults of its command, and the variables that an operator would set.
 
-use super::plan::{Features, Layout};
+use super::{
+    games,
+    plan::{Features, Layout},
+};
 use crate::config::{Launch, NodeConfig, Sources, commands};
 
 const SEED: &str = "simulated";
@@ -23,13 +26,15 @@ pub(super) fn of_node(index: usize, features: Features) -> NodeConfig {
 fn variables(index: usize, features: Features) -> Vec<(String, String)> {
     let (ordinal, shards, has_application) =
         (index.to_string(), features.shards.to_string(), features.layout == Layout::Start);
+    let rules = [features.route_by.then_some("query:doc"), features.games.then_some(games::RULES)];
+    let rules = Vec::from_iter(rules.into_iter().flatten()).join(", ");
     let all = [
         ("CLUSTER", SEED, has_application),
         ("SECRET", SECRET, has_application),
         ("CLUSTER__ORDINAL", &ordinal, true),
         ("SERVER__SHARDS", &shards, true),
         ("SOCKETIO__SERVE_CLIENT", "false", !has_application),
-        ("WORKERS__ROUTE_BY", "query:doc", features.route_by),
+        ("WORKERS__ROUTE_BY", &rules, !rules.is_empty()),
         ("WORKERS__LINKS", "tcp", has_application && !features.carried),
         ("WORKERS__HISTORY", "chat", features.history),
         ("STORE__HISTORY__SIZE", "2", features.short_history),

@@ -73,7 +73,7 @@ impl Faults {
     }
 
     pub(super) fn note_connection(&mut self, client: usize, node: usize) {
-        if !self.features.route_by {
+        if !self.features.route_by && !self.features.games {
             self.used_before[client].append(&mut self.used[client]);
         }
         self.note_use(client, Process::Node(node));
@@ -122,8 +122,9 @@ impl Faults {
         holders.into_iter().take(2).flatten().any(|node| self.has(Process::Node(node.0.into())))
     }
 
+    /// The search for a game's worker involves all workers.
     pub(super) fn concern(&self, client: usize) -> bool {
-        self.used[self.group_of(client)].iter().any(|process| self.has(*process))
+        (self.features.games && !self.is_empty()) || self.used[self.group_of(client)].iter().any(|it| self.has(*it))
     }
 
     /// Whether a client has recovered its session from a node or worker that has had a fault.

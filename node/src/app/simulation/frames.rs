@@ -22,6 +22,8 @@ pub(super) const DIALLED: u8 = 41;
 pub(super) const FROM_ONE: u8 = 42;
 pub(super) const SILENCE: u8 = 43;
 pub(super) const ENDED: u8 = 44;
+pub(super) const RELEASE_FOR_KEY: u8 = 51;
+pub(super) const UNCLAIM: u8 = 52;
 pub(super) const HELLO: u8 = 65;
 pub(super) const ACCEPT: u8 = 66;
 pub(super) const WRITE: u8 = 68;
@@ -53,10 +55,12 @@ pub(super) const IDENTIFY: u8 = 99;
 pub(super) const HANDLED: u8 = 104;
 pub(super) const RESENT: u8 = 105;
 pub(super) const SYNC_CONNECTION: u8 = 106;
+pub(super) const PROFILE: u8 = 111;
 pub(super) const DIAL: u8 = 114;
 pub(super) const TO_ONE: u8 = 115;
 pub(super) const TO_ALL: u8 = 116;
 pub(super) const HANG_UP: u8 = 117;
+pub(super) const CONTESTED: u8 = 127;
 
 /// A frame for a node, without its length.
 #[derive(Clone)]

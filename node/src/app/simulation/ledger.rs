@@ -10,12 +10,15 @@ use mesh::Table;
 use super::{
     causality::Causality,
     faults::{FEED_TIMEOUT, Faults, Process},
+    games::Games,
     plan::{Features, Ms},
     rooms::{self, EVERYONE, HISTORY_ROOM, Stay, Stays},
 };
 
 /// The longest time that an event or an ack may take to reach a client that no fault affects.
-pub(super) const DELAY_MAX: Ms = 1_500;
+const DELAY_MAX: Ms = 1_500;
+/// The same with games. An event can wait behind two moves, each of which takes seven round trips.
+const GAME_DELAY_MAX: Ms = 5_000;
 /// The time that a node is given to notice that it has missed events of the HTTP API. It may need its peers' replies.
 const NOTICE_TIME: Ms = 3_000;
 /// The time within which a worker replaces a stalled QUIC stream to a node with a TCP socket.
@@ -71,6 +74,7 @@ pub(super) struct Ledger {
     pub(super) lost_acks: u64,
     pub(super) stays: Stays,
     pub(super) faults: Faults,
+    pub(super) games: Games,
     /// The rooms to which the handlers want a backend to publish.
     pub(super) jobs: Vec<String>,
     features: Features,
@@ -95,6 +99,7 @@ impl Ledger {
             lost_acks: 0,
             stays,
             faults,
+            games: Games::default(),
             jobs,
             features,
             table,
@@ -104,6 +109,10 @@ impl Ledger {
             sessions,
             trace,
         }
+    }
+
+    pub(super) fn delay_max(&self) -> Ms {
+        if self.features.games { GAME_DELAY_MAX } else { DELAY_MAX }
     }
 
     pub(super) fn note(&mut self, line: String) {
@@ -221,9 +230,9 @@ impl Ledger {
         let selects = |stay: &Stay| {
             stay.room == event.room
                 && stay.end_event.is_none_or(|end| number < end)
-                && (may_follow_join || stay.join_called <= event.sent + DELAY_MAX)
+                && (may_follow_join || stay.join_called <= event.sent + self.delay_max())
         };
-        let is_late = self.now > event.sent.max(session.connected_at) + DELAY_MAX;
+        let is_late = self.now > event.sent.max(session.connected_at) + self.delay_max();
         // A publish that has timed out can still be committed.
         let is_ordered = !(event.is_in_doubt && event.source == Source::Api);
         let effect = session.received.keys().find(|effect| self.causality.is_cause(number, **effect));

@@ -50,10 +50,12 @@ pub(super) enum Scenario {
     Machines,
     Streams,
     Chains,
+    Games,
+    Splits,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 11] = [
+    pub(super) const ALL: [Scenario; 13] = [
         Scenario::Deploys,
         Scenario::Resets,
         Scenario::Pauses,
@@ -65,6 +67,8 @@ impl Scenario {
         Scenario::Mixed,
         Scenario::Streams,
         Scenario::Chains,
+        Scenario::Games,
+        Scenario::Splits,
     ];
 
     pub(super) fn name(self) -> String {
@@ -99,9 +103,15 @@ impl Scenario {
             (Scenario::Chains, 0) => (Incident::Freeze { node }, rng.within(300..800)),
             (Scenario::Chains, 1) => (Incident::Stall { node }, rng.within(300..800)),
             (Scenario::Chains, _) => (Incident::DelayPath { from: rng.index(2) * (NODES - node), to: node }, 150),
-            // A mixed run picks a random scenario. Leave out the last two, because they apply only to worker
-            // connections that run over the mesh.
-            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len() - 2)].incident(layout, rng),
+            (Scenario::Games, 0) => (Incident::Rush, 1_000),
+            (Scenario::Games, 1) => Scenario::Crashes.incident(layout, rng),
+            (Scenario::Games, _) => [Scenario::Deploys, Scenario::Drains][rng.index(2)].incident(layout, rng),
+            (Scenario::Splits, _) => {
+                let all = [Scenario::Resets, Scenario::Pauses, Scenario::Partitions, Scenario::Machines];
+                all[rng.index(all.len())].incident(layout, rng)
+            }
+            // The later scenarios need features of their own.
+            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::Streams as usize)].incident(layout, rng),
         }
     }
 }
@@ -112,6 +122,14 @@ pub(super) enum Incident {
     Deploy {
         worker: usize,
     },
+    /// A new worker starts, and the old one keeps its clients and its keys.
+    Linger {
+        worker: usize,
+    },
+    /// The lingering workers stop gracefully.
+    EndLingering,
+    /// The clients join a new game at the same moment.
+    Rush,
     /// A client loses its connection, with the response that is in flight.
     Drop {
         client: usize,
@@ -202,6 +220,9 @@ impl Incident {
             | Incident::BlockUdp { node }
             | Incident::Freeze { node } => Some(node),
             Incident::Deploy { .. }
+            | Incident::Linger { .. }
+            | Incident::EndLingering
+            | Incident::Rush
             | Incident::Drop { .. }
             | Incident::Leave { .. }
             | Incident::Reset { .. }
@@ -256,6 +277,8 @@ pub(super) struct Features {
     /// Whether the run checks that no broadcast overtakes one that caused it. Such a run injects only faults that are
     /// short enough for this guarantee to hold.
     pub(super) causal: bool,
+    /// The rooms that clients join are games in a worker's memory, and `workers.route_by` reads their keys in events.
+    pub(super) games: bool,
 }
 
 impl Features {
@@ -264,7 +287,7 @@ impl Features {
         let (presence, shards) = (rng.index(4) == 0, 1 + usize::from(rng.index(4) == 0));
         let layout = if rng.index(3) == 0 { Layout::Separate } else { Layout::Start };
         let (announcements, short_history) = (rng.index(2) == 0, scenario == Scenario::Pauses && rng.index(2) == 0);
-        let short_timeout = matches!(scenario, Scenario::Pauses | Scenario::Mixed);
+        let short_timeout = matches!(scenario, Scenario::Pauses | Scenario::Mixed | Scenario::Splits);
         let mut links = Rng(!rng.0);
         let route_by = route_by && scenario != Scenario::Chains;
         let (layout, carried) = if matches!(scenario, Scenario::Streams | Scenario::Chains) {
@@ -289,6 +312,7 @@ impl Features {
             only_udp,
             small_buffer,
             causal: scenario == Scenario::Chains,
+            games: matches!(scenario, Scenario::Games | Scenario::Splits),
         }
     }
 }
@@ -314,6 +338,9 @@ impl Plan {
         let mut rng = Rng(seed << 8 | scenario as u64);
         let features = Features::draw(scenario, seed, &mut rng);
         let (mut incidents, mut at) = (Vec::new(), START + rng.within(600..1_000));
+        if features.games {
+            at = add_game_incidents(&mut incidents, at, features.layout, &mut rng);
+        }
         for _ in 0..if scenario == Scenario::Mixed { 3 } else { 1 } {
             let hits_streams = scenario == Scenario::Mixed && features.carried && rng.index(3) == 0;
             let (incident, duration) =
@@ -338,6 +365,7 @@ impl Plan {
         let keeps_streams = !features.small_buffer
             && incidents.iter().all(|(time, incident)| {
                 matches!(incident, Incident::Deploy { .. } | Incident::CrashWorker { .. } | Incident::Overflow { .. })
+                    || matches!(incident, Incident::Linger { .. } | Incident::EndLingering | Incident::Rush)
                     || (matches!(incident, Incident::StallStreams { .. })
                         && time.end - time.start == BRIEF_STALL
                         && scenario == Scenario::Streams)
@@ -352,4 +380,20 @@ impl Plan {
         let emitter = (rng.index(2) == 0).then_some(usize::from(scenario == Scenario::Machines));
         Plan { scenario, features, incidents, end, emitter, may_lose_records, keeps_streams, rng }
     }
+}
+
+/// Adds two rushes and, in two of three runs, a worker that lingers. Returns the time for the run's fault.
+fn add_game_incidents(incidents: &mut Vec<(Range<Ms>, Incident)>, from: Ms, layout: Layout, rng: &mut Rng) -> Ms {
+    let fault_at = from + rng.within(1_500..3_000);
+    let mut add = |at: Ms, incident| incidents.push((at..at + 500, incident));
+    add(rng.within(from..fault_at), Incident::Rush);
+    add(fault_at - 300 + rng.within(0..600), Incident::Rush);
+    let lingering = rng.index(3);
+    if lingering > 0 {
+        add(from + rng.within(0..500), Incident::Linger { worker: rng.index(layout.workers()) });
+    }
+    if lingering > 1 {
+        add(fault_at + rng.within(0..1_000), Incident::EndLingering);
+    }
+    fault_at
 }

@@ -70,6 +70,15 @@ impl Stays {
         }
     }
 
+    /// Begins to leave the rooms that a socket has joined, other than `kept`.
+    pub(super) fn keep_only(&mut self, socket: &str, kept: &[&str], now: Ms) {
+        for stay in self.0.get_mut(socket).into_iter().flatten() {
+            if ![EVERYONE, socket].contains(&&*stay.room) && !kept.contains(&&*stay.room) {
+                stay.leave_called.get_or_insert(now);
+            }
+        }
+    }
+
     /// Completes the joins and leaves of a room that were called up to the time `called`.
     pub(super) fn complete(&mut self, socket: &str, room: &str, called: Ms, next_event: usize) {
         for stay in self.in_room(socket, room) {

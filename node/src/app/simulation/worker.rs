@@ -50,6 +50,8 @@ pub(super) struct Worker {
     /// When it last ran.
     pub(super) stepped_at: Ms,
     pub(super) stop_at: Option<Ms>,
+    pub(super) linger_at: Option<Ms>,
+    lingers: bool,
     /// Every node has read what the worker sent before this time.
     pub(super) flushed_at: Ms,
     /// Its position at that time.
@@ -61,8 +63,10 @@ pub(super) struct Worker {
     /// When it gives up the operations that it has kept.
     pub(super) drop_backlog_at: Option<Ms>,
     chat: Chat,
-    /// The connections that it releases once their handlers have finished.
-    releasing: BTreeSet<Conn>,
+    /// The connections that it releases once their handlers have finished, each with whether it leaves for a key.
+    releasing: BTreeMap<Conn, bool>,
+    /// The sockets that have left for a key. Their node may close them before it reads that.
+    departed: BTreeMap<Conn, Socket>,
     pub(super) id: String,
     features: Features,
     rng: Rng,
@@ -86,6 +90,8 @@ impl Worker {
             number,
             paused_until,
             stop_at,
+            linger_at: None,
+            lingers: false,
             flushed_at,
             stepped_at: now,
             flushed: 0,
@@ -93,7 +99,8 @@ impl Worker {
             place,
             drop_backlog_at: None,
             chat: Chat::new(number, features),
-            releasing: BTreeSet::new(),
+            releasing: BTreeMap::new(),
+            departed: BTreeMap::new(),
             id,
             features,
             rng,
@@ -107,8 +114,13 @@ impl Worker {
         }
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
-        self.keys.granted()
+    pub(super) fn open_keys(&self) -> impl Iterator<Item = &String> {
+        self.keys.open()
+    }
+
+    /// Whether it holds a key for a connection that it does not have.
+    pub(super) fn has_stray_claim(&self) -> bool {
+        self.keys.claims().any(|conn| !self.connections.contains_key(conn))
     }
 
     pub(super) fn has_exited(&self) -> bool {
@@ -222,11 +234,11 @@ impl Worker {
     fn open(&mut self, link: LinkId, transport: Transport, ledger: &mut Ledger) {
         let is_carried = matches!(transport, Transport::Carried(_));
         ledger.note(format!("worker {} links to node {}, carried: {is_carried}", self.number, link.0));
-        let Features { recover, resume, presence, .. } = self.features;
+        let Features { recover, resume, .. } = self.features;
         let hello = json!({
             "id": self.id, "window": 1 << 20, "removals": true, "resume": resume, "recover": recover,
-            "recovery_ms": if recover { 120_000 } else { 0 }, "profile": {"handlers": true, "presence": presence},
-            "interest": is_carried,
+            "recovery_ms": if recover { 120_000 } else { 0 }, "profile": self.profile(),
+            "interest": is_carried, "keys": self.keys.len(),
         });
         self.links.open(link, transport, hello);
         if matches!(self.life, Life::Serving) {
@@ -237,10 +249,21 @@ impl Worker {
         }
     }
 
+    fn profile(&self) -> Value {
+        json!({"handlers": true, "presence": self.features.presence, "lingers": self.lingers})
+    }
+
     fn handle_timeouts(&mut self, now: Ms) {
-        for conn in self.releasing.extract_if(.., |conn| !self.chat.is_handling(*conn)) {
-            if self.connections.remove(&conn).is_some() {
-                self.ending.insert(conn, (now + self.rng.within(0..HANDLER_TIME), true));
+        if !self.lingers && self.linger_at.is_some_and(|at| at <= now) {
+            self.lingers = true;
+            self.links.send_to_all(&Frame::new(frames::PROFILE).str(&self.profile().to_string()));
+        }
+        for (conn, is_for_key) in self.releasing.extract_if(.., |conn, _| !self.chat.is_handling(*conn)) {
+            let Some(connection) = self.connections.remove(&conn) else { continue };
+            self.ending.insert(conn, (now + self.rng.within(0..HANDLER_TIME), true));
+            if is_for_key && let Connection::Socket(socket) = connection {
+                self.links.send(conn.0, &Frame::new(frames::SAVE).u64(conn.1).str("/").str(&socket.claim.to_string()));
+                self.departed.insert(conn, socket);
             }
         }
         for (conn, (_, is_released)) in self.ending.extract_if(.., |_, (at, _)| *at <= now) {
@@ -266,7 +289,7 @@ impl Worker {
         match kind {
             frames::WELCOME if fields.str().contains(r#""carries":true"#) => self.links.transports.set_home(link),
             frames::DIALLED..=frames::ENDED => self.receive_from_carrier(kind, fields, ledger),
-            frames::CLAIM | frames::GRANT | frames::VACATE | frames::LOCATE => {
+            frames::CLAIM | frames::UNCLAIM | frames::GRANT | frames::VACATE | frames::LOCATE => {
                 self.keys.receive(link, kind, fields, &mut self.links);
             }
             frames::OPEN => {
@@ -284,7 +307,9 @@ impl Worker {
                     self.chat.handle(conn, socket, &packet, &mut self.links, ledger);
                 }
             }
-            frames::RELEASE => _ = self.releasing.insert((link, fields.u64())),
+            frames::RELEASE | frames::RELEASE_FOR_KEY => {
+                self.releasing.insert((link, fields.u64()), kind == frames::RELEASE_FOR_KEY);
+            }
             frames::EVICT => {
                 let (request, _, socket, claim) = (fields.u32(), fields.str(), fields.str(), fields.u64());
                 self.evict(&socket, claim, ledger.now);
@@ -353,8 +378,13 @@ impl Worker {
         ledger.note(format!("worker {} admits {user} of node {}, resumed: {is_resumed}", self.number, link.0));
         let client = usize::try_from(auth["number"].as_u64().unwrap()).unwrap();
         ledger.faults.note_use(client, Process::Worker(self.number));
-        let rooms = restored.map_or_else(|| rooms::of_client(client, self.features), |(_, rooms, _)| rooms);
+        // The middleware runs for a restored socket too.
+        let restored = restored.into_iter().flat_map(|(_, rooms, _)| rooms);
+        let rooms = BTreeSet::from_iter(restored.chain(rooms::of_client(client, self.features)));
         let rooms = Vec::from_iter(rooms.iter().map(String::as_str));
+        if is_resumed && self.features.games {
+            ledger.stays.keep_only(&id, &rooms, ledger.now);
+        }
         if self.features.recover {
             reply["pid"] = URL_SAFE_NO_PAD.encode([(); 2].map(|()| self.rng.next().to_le_bytes()).concat()).into();
         }
@@ -364,11 +394,13 @@ impl Worker {
         if self.features.presence {
             self.links.send(link, &frame(frames::IDENTIFY).str(user).str(""));
         }
-        self.links.send(link, &frame(frames::SAVE).str(&claim.to_string()));
+        if self.features.recover || self.features.resume {
+            self.links.send(link, &frame(frames::SAVE).str(&claim.to_string()));
+        }
         if is_resumed {
             self.links.send(link, &frame(frames::RESUMED));
         }
-        self.connections.insert(conn, Connection::Socket(Socket::new(id, claim)));
+        self.connections.insert(conn, Connection::Socket(Socket::new(id, claim, client)));
     }
 
     fn evict(&mut self, socket: &str, newer: u64, now: Ms) {
@@ -381,6 +413,9 @@ impl Worker {
 
     fn close(&mut self, conn: Conn, now: Ms) {
         self.chat.abandon(conn);
+        if let Some(socket) = self.departed.remove(&conn).filter(|_| self.features.recover) {
+            socket.park(conn, &mut self.links);
+        }
         if let Some(Connection::Socket(socket)) = self.connections.remove(&conn) {
             if self.features.recover {
                 socket.park(conn, &mut self.links);

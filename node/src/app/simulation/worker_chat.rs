@@ -17,6 +17,7 @@ const FIRST_REQUEST: u32 = 1 << 29;
 pub(super) struct Socket {
     pub(super) id: String,
     pub(super) claim: u64,
+    client: usize,
     /// The number of its joins and leaves.
     changes: u32,
     /// The position and the event of each `EMIT`.
@@ -24,8 +25,8 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn new(id: String, claim: u64) -> Socket {
-        Socket { id, claim, changes: 0, emits: Vec::new() }
+    pub(super) fn new(id: String, claim: u64, client: usize) -> Socket {
+        Socket { id, claim, client, changes: 0, emits: Vec::new() }
     }
 
     /// Copies its events to a second node, and sends the last report on its session.
@@ -92,10 +93,24 @@ impl Chat {
     ) {
         let (id, body) = packet[1..].split_at(packet.find('[').unwrap() - 1);
         let (name, room): (&str, &str) = serde_json::from_str(body).unwrap();
-        ledger.note(format!("worker {} handles {packet} of {}", self.worker, socket.id));
-        let ack = Frame::new(frames::WRITE).u64(conn.1).u8(0).packet(&format!("3{id}[]"));
+        ledger.note(format!("worker {} handles {packet} of client {}", self.worker, socket.client));
+        if self.features.games {
+            ledger.games.handle(self.worker, socket.client, id.parse().unwrap(), !ledger.faults.is_empty());
+        }
+        let made = (name == "create").then(|| ledger.games.make(self.worker));
+        let room = made.as_ref().map_or(room, |(_, game)| game);
+        let write = |packet: &str| Frame::new(frames::WRITE).u64(conn.1).u8(0).packet(packet);
+        let mut ack = write(&format!("3{id}[]"));
+        // A new key leaves the worker in an ack, an event or a broadcast.
+        match made.as_ref().map(|(number, _)| number % 3) {
+            Some(0) => ack = write(&format!(r#"3{id}["{room}"]"#)),
+            Some(1) => links.send(conn.0, &write(&format!(r#"2["made","{room}"]"#))),
+            Some(_) => links.announce(&socket.id, &format!(r#"2["made","{room}"]"#)),
+            None => {}
+        }
         let kind = match name {
-            "join" => {
+            "guess" => return links.send(conn.0, &ack),
+            "join" | "create" => {
                 ledger.stays.begin_join(&socket.id, room, ledger.now);
                 frames::JOIN
             }

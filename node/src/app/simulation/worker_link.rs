@@ -111,6 +111,12 @@ impl Links {
         self.send_shared(Frame::broadcast(room, event), Some(room.to_owned()));
     }
 
+    /// Broadcasts a packet that is none of the ledger's events.
+    pub(super) fn announce(&mut self, room: &str, packet: &str) {
+        let frame = Frame::new(frames::BROADCAST).target(room).u8(0).u64(0).packet(packet);
+        self.send_shared(frame, Some(room.to_owned()));
+    }
+
     pub(super) fn publish(&mut self, room: &'static str, event: usize) {
         let position = u32::try_from(self.operations.len() + 1).unwrap();
         self.send_to_all(&Frame::new(frames::POSITION).u64(position.into()));

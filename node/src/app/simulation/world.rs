@@ -11,7 +11,7 @@ use super::{
     link_checks,
     network::Network,
     plan::{CLIENTS, Incident, Layout, Ms, NODES, Plan, START, Scenario},
-    rooms,
+    player, rooms,
     worker::Worker,
 };
 use crate::runtime::{clock, simulated};
@@ -19,6 +19,8 @@ use crate::runtime::{clock, simulated};
 const STEP_MAX: Ms = 60;
 /// The mean time between two events.
 const EVENT_INTERVAL: Ms = 60;
+/// The same for the further events of a run with games.
+const GAME_INTERVAL: Ms = 100;
 /// How long after the end of the traffic everything must be right, and how often that is checked.
 const SETTLE_TIME: Ms = 45_000;
 const CHECK_INTERVAL: Ms = 300;
@@ -54,7 +56,8 @@ impl World {
             backends: Backends::default(),
             ledger: Ledger::new(plan.features, network.full_table()),
             network,
-            keys_are_exclusive: matches!(plan.scenario, Scenario::Deploys | Scenario::Resets | Scenario::Crashes),
+            keys_are_exclusive: matches!(plan.scenario, Scenario::Deploys | Scenario::Resets | Scenario::Crashes)
+                || plan.features.games,
             traffic: START..plan.end,
             plan,
         }
@@ -75,6 +78,8 @@ impl World {
             self.step()?;
         }
         self.ledger.note("every client is a bystander again".to_owned());
+        self.ledger.games.allow_splits(false);
+        self.keys_are_exclusive |= self.plan.features.games;
         self.traffic = self.ledger.now..self.ledger.now + CALM_TIME;
         self.clients[self.plan.rng.index(CLIENTS)].disconnect(&mut self.ledger);
         self.settle()?;
@@ -89,6 +94,7 @@ impl World {
                 self.step()?;
             }
             let result = checks::each_key_has_one_worker(&self.workers)
+                .and_then(|()| checks::no_claim_is_left(&self.workers))
                 .and_then(|()| checks::clients_are_served(&self.plan, &self.clients, &self.ledger));
             if result.is_ok() || self.ledger.now > self.traffic.end + SETTLE_TIME {
                 return result;
@@ -107,7 +113,10 @@ impl World {
         for worker in self.workers.iter().filter(|_| self.plan.features.carried) {
             self.ledger.faults.pass_on(Process::Node(worker.place), Process::Worker(worker.number));
         }
+        let serving = self.workers.iter().filter(|worker| worker.stop_at.is_none());
+        self.ledger.games.set_serving(serving.map(|worker| (worker.number, worker.linger_at)));
         self.workers.iter_mut().for_each(|worker| worker.step(&self.network, &mut self.ledger));
+        self.ledger.games.check()?;
         self.workers.retain(|worker| !worker.has_exited());
         self.clients.iter_mut().try_for_each(|client| client.step(&self.network, &mut self.ledger))?;
         self.backends.step(&mut self.ledger)?;
@@ -125,6 +134,10 @@ impl World {
         }
         if self.traffic.contains(&now) && self.plan.rng.within(0..EVENT_INTERVAL) < length {
             self.send_event();
+        }
+        if self.plan.features.games && self.traffic.contains(&now) && self.plan.rng.within(0..GAME_INTERVAL) < length {
+            let room = rooms::any(&mut self.plan.rng, self.plan.features, now);
+            self.clients[self.plan.rng.index(CLIENTS)].play(&room, &mut self.ledger);
         }
         self.network.step(now);
         link_checks::faults_are_noticed(&self.plan, &self.network, &self.workers, now)?;
@@ -154,6 +167,7 @@ impl World {
             (0, client, _) => self.send_to_socket(client),
             (1..4, ..) => backends.publish(network.node(0).unwrap(), &room, ledger),
             (4..7, _, Some(node)) => backends.emit(node, &room, ledger),
+            (7..13, client, _) if features.games => self.clients[client].play(&room, ledger),
             (7..13, client, _) => self.clients[client].chat(&room, ledger.now),
             _ => workers[worker].emit(&room, ledger),
         }
@@ -170,7 +184,16 @@ impl World {
         if let Some(node) = incident.node() {
             self.ledger.faults.insert(Process::Node(node), until);
         }
+        let is_fault =
+            incident.node().is_some() || matches!(incident, Incident::Reset { .. } | Incident::PauseWorker { .. });
+        if self.plan.scenario == Scenario::Splits && is_fault {
+            self.keys_are_exclusive = false;
+            self.ledger.games.allow_splits(true);
+        }
         match incident {
+            Incident::Linger { worker } => self.linger(worker, until),
+            Incident::EndLingering => self.end_lingering(until),
+            Incident::Rush => self.rush(),
             Incident::Deploy { worker } => self.deploy(worker, until),
             Incident::Drop { client } => self.clients[client].disconnect(&mut self.ledger),
             Incident::Leave { client } => self.clients[client].leave(&mut self.ledger),
@@ -242,6 +265,28 @@ impl World {
         self.workers.push(old);
     }
 
+    /// No client may notice this, so it is no fault. The old worker lingers once the new one is ready.
+    fn linger(&mut self, place: usize, ready_at: Ms) {
+        let mut old = self.start_successor(place);
+        old.linger_at = Some(ready_at);
+        self.workers.push(old);
+    }
+
+    fn end_lingering(&mut self, until: Ms) {
+        for worker in self.workers.iter_mut().filter(|worker| worker.linger_at.is_some()) {
+            worker.stop_at = Some(self.ledger.now);
+            self.ledger.faults.insert(Process::Worker(worker.number), until);
+        }
+    }
+
+    fn rush(&mut self) {
+        for (number, client) in self.clients.iter_mut().enumerate() {
+            if let Some(event) = player::rush(number, self.ledger.now) {
+                client.send_for_game(&event, &mut self.ledger);
+            }
+        }
+    }
+
     /// Under `start`, the processes of an application end with their node.
     fn end_application(&mut self, machine: usize, until: Ms) {
         if self.plan.features.layout == Layout::Start {
@@ -306,9 +351,13 @@ impl World {
         links
     }
 
-    /// Starts a worker in the place of another, and returns that.
     fn replace(&mut self, place: usize, until: Ms) -> Worker {
         self.note_fault(place, until);
+        self.start_successor(place)
+    }
+
+    /// Starts a worker in the place of another, and returns that.
+    fn start_successor(&mut self, place: usize) -> Worker {
         let new = Worker::new(self.started_workers, place, self.plan.features, self.plan.rng.fork(), self.ledger.now);
         self.started_workers += 1;
         std::mem::replace(&mut self.workers[place], new)
