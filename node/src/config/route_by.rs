@@ -14,11 +14,12 @@ use super::value::{Raw, Setting, enclosed_list, list, text};
 /// The most rules in the list.
 pub(crate) const RULES_MAX: usize = 32;
 /// The form of each kind of rule.
-const FORMS: [&str; 10] = [
+const FORMS: [&str; 11] = [
     "query:NAME",
     "cookie:NAME",
     "header:NAME",
     "path:/games/:key",
+    "request:/PATH[0].FIELD",
     "auth:NAME",
     "event:NAME[0].FIELD",
     "emit:NAME[0].FIELD",
@@ -75,6 +76,8 @@ pub(crate) enum RouteBy {
     Cookie(String),
     Header(http::HeaderName),
     Path(PathPattern),
+    /// A value in the body of an HTTP request.
+    Request(PathPattern, Vec<Step>),
     /// The namespace of a connection's first CONNECT.
     Namespace,
     /// A field of a socket's `auth`.
@@ -95,7 +98,7 @@ impl RouteBy {
         matches!(self, RouteBy::Query(_) | RouteBy::Cookie(_) | RouteBy::Header(_))
     }
 
-    /// Whether the key is in a Socket.IO packet or in the body of a response.
+    /// Whether the key is in a Socket.IO packet or in an HTTP body.
     pub(crate) fn reads_messages(&self) -> bool {
         !self.reads_handshakes() && !matches!(self, RouteBy::Path(_) | RouteBy::Namespace)
     }
@@ -117,10 +120,8 @@ impl RouteBy {
                 let (name, index, fields) = argument(subject)?;
                 RouteBy::Ack(EventPattern::new(name), [vec![Step::Index(index)], fields].concat())
             }
-            "reply" => {
-                let (path, _, fields) = argument(subject).filter(|(_, index, _)| *index == 0)?;
-                RouteBy::Reply(PathPattern::new(path)?, fields)
-            }
+            "request" => in_body(subject).map(|(path, fields)| RouteBy::Request(path, fields))?,
+            "reply" => in_body(subject).map(|(path, fields)| RouteBy::Reply(path, fields))?,
             _ => return None,
         })
     }
@@ -153,6 +154,12 @@ fn argument(text: &str) -> Option<(&str, usize, Vec<Step>)> {
     };
     let (name, index, rest) = text.match_indices('[').find_map(index_at).filter(|(name, ..)| !name.is_empty())?;
     Some((name, index, steps(rest)?))
+}
+
+/// Splits `/PATH[0].a.b`, where the body is the only argument.
+fn in_body(text: &str) -> Option<(PathPattern, Vec<Step>)> {
+    let (path, _, fields) = argument(text).filter(|(_, index, _)| *index == 0)?;
+    Some((PathPattern::new(path)?, fields))
 }
 
 /// Parses a sequence of `.field` and `[index]`.
@@ -192,6 +199,7 @@ impl fmt::Display for RouteBy {
             RouteBy::Cookie(name) => write!(f, "cookie:{name}"),
             RouteBy::Header(name) => write!(f, "header:{name}"),
             RouteBy::Path(path) => write!(f, "path:{path}"),
+            RouteBy::Request(path, fields) => write!(f, "request:{path}[0]{}", steps_text(fields)),
             RouteBy::Namespace => f.write_str("namespace"),
             RouteBy::Auth(path) => write!(f, "auth:{}", steps_text(path).trim_start_matches('.')),
             RouteBy::Event(name, path) => write!(f, "event:{name}{}", after_name(path)),

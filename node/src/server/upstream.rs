@@ -126,13 +126,17 @@ impl Upstream {
         let (mut head, body) = request.into_parts();
         let visitor = ClientInfo::of(remote, &head.headers, &settings.config.server.trusted_proxies);
         let is_last = !is_websocket && headers::is_last(head.version, &head.headers);
-        let keys = RequestKeys::of(shard, &mut head, is_websocket);
+        let (mut body, upload_failure) = upload::watch(body, timeouts::upload_pause(&settings.config));
+        let keys = if settings.config.workers.has_keys() && settings.config.workers.serve_http {
+            Box::pin(RequestKeys::of(shard, &mut head, &mut body, is_websocket)).await
+        } else {
+            RequestKeys::default()
+        };
         headers::rewrite_request(&mut head, &visitor, &settings.config, is_websocket);
         if is_last && !connections.is_shared() && visitor.ends().is_none() {
             // The application then closes first, so that TIME_WAIT does not use up the node's ports.
             headers::set_last(&mut head.headers);
         }
-        let (body, upload_failure) = upload::watch(body, timeouts::upload_pause(&settings.config));
         let sent = self.target.deliver(shard, &visitor, connections, &keys, Request::from_parts(head, body)).await;
         let Delivered { mut response, mut worker, claim } = match sent {
             Ok(delivered) => delivered,

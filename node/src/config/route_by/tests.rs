@@ -12,6 +12,7 @@ fn each_rule_is_written_as_it_is_read() {
         ("ack:create[1].pin", "ack:create[1].pin"),
         ("reply:/api/games/[0].id", "reply:/api/games[0].id"),
         ("reply:/[0]", "reply:/[0]"),
+        ("Request:/join[0].pin", "request:/join[0].pin"),
         ("auth:user.room", "auth:user.room"),
         ("path:/teams/:team/boards/:key", "path:/teams/:team/boards/:key"),
         ("Namespace", "namespace"),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a response leaves only when its worker has the keys in it.
 
-use std::{borrow::Cow, io, sync::Arc};
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream};
@@ -23,8 +23,9 @@ use crate::{
     },
 };
 
-/// The largest body that is searched for keys.
-const BODY_BYTES_MAX: usize = 1 << 20;
+/// The largest bodies that are searched for keys. Any client can make the node hold that much of a request.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The routing keys of one request.
 #[derive(Default)]
@@ -37,18 +38,22 @@ pub(super) struct RequestKeys {
 
 impl RequestKeys {
     /// If a rule reads the response, this changes the request so that the application does not compress that.
-    pub(super) fn of(shard: &Shard, head: &mut request::Parts, is_websocket: bool) -> RequestKeys {
+    pub(super) async fn of(
+        shard: &Shard,
+        head: &mut request::Parts,
+        body: &mut Stream,
+        is_websocket: bool,
+    ) -> RequestKeys {
         let context = shard.context();
-        let settings = context.settings();
-        if !settings.config.workers.has_keys() || !settings.config.workers.serve_http {
-            return RequestKeys::default();
-        }
+        let settings = context.settings().clone();
         let rules = Rules::of(&settings.config);
         let read_path = rules.reads_reply(head.uri.path()).then(|| head.uri.path().to_owned());
         if read_path.is_some() {
             head.headers.remove(header::ACCEPT_ENCODING);
         }
-        let matches = rules.in_request(&head.uri, &head.headers);
+        let is_read = rules.reads_request(head.uri.path()) && !body.is_end_stream();
+        let text = if is_read { peek(body, REQUEST_BYTES_MAX).await } else { String::new() };
+        let matches = rules.in_request(&head.uri, &head.headers, &text);
         context.workers.routing().activity().count(&matches);
         RequestKeys { keys: matches.iter().map(|found| found.key).collect(), is_websocket, read_path }
     }
@@ -75,9 +80,9 @@ impl RequestKeys {
         let Some(path) = &self.read_path else { return };
         let settings = shard.context().settings().clone();
         let rules = Rules::of(&settings.config);
-        let body = if response.status().is_success() { peek(response.body_mut()).await } else { None };
-        let text = body.as_deref().map_or(Cow::default(), String::from_utf8_lossy);
-        let mut matches = if text.is_empty() { Default::default() } else { rules.in_reply(path, &text) };
+        let is_read = response.status().is_success();
+        let text = if is_read { peek(response.body_mut(), RESPONSE_BYTES_MAX).await } else { String::new() };
+        let mut matches = rules.in_reply(path, &text);
         if let Some(target) = response.headers().get(header::LOCATION).and_then(|it| Uri::try_from(it.as_bytes()).ok())
         {
             matches.extend(rules.in_redirect(path, &target));
@@ -87,13 +92,13 @@ impl RequestKeys {
     }
 }
 
-/// Returns a copy of a whole body, which stays readable. `None` if it is too large, or breaks off.
-async fn peek(body: &mut Stream) -> Option<Vec<u8>> {
+/// Returns the text of a whole body, which stays readable. It is empty if the body is too large, or breaks off.
+async fn peek(body: &mut Stream, bytes_max: usize) -> String {
     let mut frames: Vec<io::Result<Frame<Bytes>>> = Vec::new();
     let mut copy = Vec::new();
     let is_whole = loop {
-        if copy.len() > BODY_BYTES_MAX || body.size_hint().lower() > BODY_BYTES_MAX as u64 {
-            warn_limited!("not reading a response for keys of workers.route_by: it is larger than 1 MiB");
+        if copy.len() as u64 + body.size_hint().lower() > bytes_max as u64 {
+            warn_limited!(bytes_max, "an HTTP body is too large to read the keys of workers.route_by in it");
             break false;
         }
         let Some(frame) = body.frame().await else { break true };
@@ -106,5 +111,5 @@ async fn peek(body: &mut Stream) -> Option<Vec<u8>> {
     };
     let rest = BodyStream::new(std::mem::take(body));
     *body = StreamBody::new(stream::iter(frames).chain(rest)).boxed_unsync();
-    is_whole.then_some(copy)
+    if is_whole { String::from_utf8_lossy_owned(copy) } else { String::new() }
 }

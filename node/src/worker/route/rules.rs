@@ -43,12 +43,20 @@ impl<'r> Rules<'r> {
 
     /// The keys of a Socket.IO handshake, whose path is never one.
     pub(crate) fn in_handshake<'a>(self, uri: &'a Uri, headers: &'a HeaderMap) -> Matches<'a> {
-        self.in_head(uri, headers, RouteBy::reads_handshakes)
+        self.find(|_, rule| rule.reads_handshakes().then(|| in_head(rule, uri, headers))?)
+    }
+
+    /// Whether a rule reads the body of a request for this path.
+    pub(crate) fn reads_request(self, path: &str) -> bool {
+        self.0.iter().any(|rule| matches!(rule, RouteBy::Request(pattern, _) if pattern.matches(path)))
     }
 
     /// The keys of a request for the application.
-    pub(crate) fn in_request<'a>(self, uri: &'a Uri, headers: &'a HeaderMap) -> Matches<'a> {
-        self.in_head(uri, headers, |_| true)
+    pub(crate) fn in_request<'a>(self, uri: &'a Uri, headers: &'a HeaderMap, body: &'a str) -> Matches<'a> {
+        self.find(|_, rule| {
+            let RouteBy::Request(pattern, fields) = rule else { return in_head(rule, uri, headers) };
+            pattern.matches(uri.path()).then(|| in_body(body, fields))?
+        })
     }
 
     pub(crate) fn in_auth(self, auth: &str) -> Matches<'_> {
@@ -92,21 +100,11 @@ impl<'r> Rules<'r> {
         self.0.iter().any(|rule| matches!(rule, RouteBy::Reply(pattern, _) if pattern.matches(path)))
     }
 
-    /// The keys in a response's body, which is JSON or else the key itself.
+    /// The keys in the body of the response to a request for this path.
     pub(crate) fn in_reply<'a>(self, path: &str, body: &'a str) -> Matches<'a> {
-        self.find(|_, rule| match rule {
-            RouteBy::Reply(pattern, _) if !pattern.matches(path) => None,
-            RouteBy::Reply(_, fields) if fields.is_empty() && !body.starts_with('"') => Some(body.trim().into()),
-            RouteBy::Reply(_, fields) => select(body, fields),
-            RouteBy::Query(_)
-            | RouteBy::Cookie(_)
-            | RouteBy::Header(_)
-            | RouteBy::Path(_)
-            | RouteBy::Namespace
-            | RouteBy::Auth(_)
-            | RouteBy::Event(..)
-            | RouteBy::Emit(..)
-            | RouteBy::Ack(..) => None,
+        self.find(|_, rule| {
+            let RouteBy::Reply(pattern, fields) = rule else { return None };
+            pattern.matches(path).then(|| in_body(body, fields))?
         })
     }
 
@@ -114,23 +112,7 @@ impl<'r> Rules<'r> {
     pub(crate) fn in_redirect(self, path: &str, target: &Uri) -> Matches<'static> {
         let reads = |rule: &RouteBy| matches!(rule, RouteBy::Reply(pattern, _) if pattern.matches(path));
         let Some((rule, _)) = (0..).zip(self.0).find(|(_, rule)| reads(rule)) else { return Matches::new() };
-        self.in_request(target, &HeaderMap::new()).into_iter().map(|it| Match { rule, ..it.into_owned() }).collect()
-    }
-
-    fn in_head<'a>(self, uri: &'a Uri, headers: &'a HeaderMap, applies: fn(&RouteBy) -> bool) -> Matches<'a> {
-        self.find(|_, rule| match rule {
-            _ if !applies(rule) => None,
-            RouteBy::Query(name) => as_written_or_lower(name, |name| parameter(uri, name)),
-            RouteBy::Cookie(name) => as_written_or_lower(name, |name| cookie(headers, name)),
-            RouteBy::Header(name) => Some(String::from_utf8_lossy(headers.get(name)?.as_bytes())),
-            RouteBy::Path(pattern) => Some(percent_decode_str(pattern.key(uri.path())?).decode_utf8_lossy()),
-            RouteBy::Namespace
-            | RouteBy::Auth(_)
-            | RouteBy::Event(..)
-            | RouteBy::Emit(..)
-            | RouteBy::Ack(..)
-            | RouteBy::Reply(..) => None,
-        })
+        self.in_request(target, &HeaderMap::new(), "").into_iter().map(|it| Match { rule, ..it.into_owned() }).collect()
     }
 
     fn find<'a>(self, mut read: impl FnMut(u8, &RouteBy) -> Option<Cow<'a, str>>) -> Matches<'a> {
@@ -155,12 +137,39 @@ impl<'r> Rules<'r> {
     }
 }
 
+fn in_head<'a>(rule: &RouteBy, uri: &'a Uri, headers: &'a HeaderMap) -> Option<Cow<'a, str>> {
+    match rule {
+        RouteBy::Query(name) => as_written_or_lower(name, |name| parameter(uri.query()?, name)),
+        RouteBy::Cookie(name) => as_written_or_lower(name, |name| cookie(headers, name)),
+        RouteBy::Header(name) => Some(String::from_utf8_lossy(headers.get(name)?.as_bytes())),
+        RouteBy::Path(pattern) => Some(percent_decode_str(pattern.key(uri.path())?).decode_utf8_lossy()),
+        RouteBy::Request(..)
+        | RouteBy::Namespace
+        | RouteBy::Auth(_)
+        | RouteBy::Event(..)
+        | RouteBy::Emit(..)
+        | RouteBy::Ack(..)
+        | RouteBy::Reply(..) => None,
+    }
+}
+
+/// Reads a body that is JSON, a form, or the key itself.
+fn in_body<'a>(body: &'a str, fields: &[Step]) -> Option<Cow<'a, str>> {
+    let body = body.trim();
+    match fields {
+        _ if body.is_empty() || body.starts_with(['{', '[', '"']) => select(body, fields),
+        [] => Some(body.into()),
+        [Step::Field(name)] => parameter(body, name),
+        _ => None,
+    }
+}
+
 fn as_written_or_lower<T>(name: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
     find(name).or_else(|| find(&name.to_ascii_lowercase()))
 }
 
-fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<Cow<'a, str>> {
-    url::form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value)
+fn parameter<'a>(form: &'a str, name: &str) -> Option<Cow<'a, str>> {
+    url::form_urlencoded::parse(form.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, str>> {
@@ -199,8 +208,21 @@ mod tests {
     fn a_path_is_a_key_only_in_a_request_for_the_application() {
         let rules = parsed(&["path:/:key"]);
         let uri = Uri::from_static("/caf%C3%A9/");
-        assert_eq!(texts(&Rules(&rules).in_request(&uri, &HeaderMap::new())), ["0 café"]);
+        assert_eq!(texts(&Rules(&rules).in_request(&uri, &HeaderMap::new(), "")), ["0 café"]);
         assert!(Rules(&rules).in_handshake(&uri, &HeaderMap::new()).is_empty());
+    }
+
+    #[test]
+    fn the_body_of_a_request_is_json_or_a_form() {
+        let rules = parsed(&["request:/join[0].pin"]);
+        for (path, body, expected) in [
+            ("/join", r#" {"pin": 7}"#, &["0 7"][..]),
+            ("/join", "name=Ada&pin=a%20b", &["0 a b"]),
+            ("/join", "", &[]),
+            ("/leave", "pin=7", &[]),
+        ] {
+            assert_eq!(texts(&Rules(&rules).in_request(&Uri::from_static(path), &HeaderMap::new(), body)), expected);
+        }
     }
 
     #[test]
