@@ -32,6 +32,8 @@ application:
   replay: []
   # Names of the events of which each room keeps the newest for every join, such as [score].
   retain: []
+  # The rules that keep each room in one process, such as ["event:join[0].game"]. They set config.workers.route_by.
+  routeBy: []
   env: []
   envFrom: []
   # For the application and the node together. Default: `resources`.

@@ -38,6 +38,10 @@
   {{- $_ := mergeOverwrite $config (dict "cluster" (dict "balance" "even")) -}}
 {{- end -}}
 
+{{- with (.Values.application).routeBy | default list | compact -}}
+  {{- $_ := mergeOverwrite $config (dict "workers" (dict "route_by" .)) -}}
+{{- end -}}
+
 {{- with include "starling.drainWindow" . -}}
   {{- $_ := mergeOverwrite $config (dict "drain" (dict "window" .)) -}}
 {{- end -}}

@@ -12,11 +12,12 @@ const COMPLETE: &str = "an application with all options";
 const SLOW_BALANCER: &str = "an application behind a slow balancer";
 const EMPTY_LISTS: &str = "an application with empty lists";
 const EMPTY: &str = "--set application.entrypoint={},application.flags={},application.replay={},application.retain={} \
-    --set config.replay.rooms={}";
+    --set application.routeBy={},config.replay.rooms={}";
 const OPTIONS: &str = "--set autoscaling.enabled=true,networkPolicy.enabled=true,tls.secretName=tls \
     --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat \
     --set application.entrypoint={entry.sh},serviceAccountName=chat,automountServiceAccountToken=true \
-    --set balance=true,terminationGracePeriodSeconds=70,config.drain.delay=5s";
+    --set balance=true,terminationGracePeriodSeconds=70,config.drain.delay=5s \
+    --set-json application.routeBy=[\"event:player:join[0].game\",\"emit:a,b[1]\"]";
 
 pub(super) fn render(renderer: &Renderer) -> Result<Installations> {
     let values = renderer.guide_file("application.yaml");
@@ -60,6 +61,13 @@ pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report
         ("grace period", pod(SLOW_BALANCER, "terminationGracePeriodSeconds"), json!(185)),
         ("drain after preStop", files.settings(&all[SLOW_BALANCER])?["drain"]["window"].clone(), json!("1m")),
         ("balance", files.settings(&all[COMPLETE])?["cluster"]["balance"].clone(), json!("even")),
+        (
+            "routing rules",
+            files.settings(&all[COMPLETE])?["workers"]["route_by"].clone(),
+            json!(["event:player:join[0].game", "emit:a,b[1]"]),
+        ),
+        // The empty list would state that sockets share no state.
+        ("lack of routing rules", files.settings(&all[EMPTY_LISTS])?["workers"]["route_by"].clone(), json!("")),
         ("route", spec("Ingress", "rules/0/http/paths/0/path"), json!("/")),
         ("autoscaler", spec("HorizontalPodAutoscaler", "metrics/0/resource/name"), json!("cpu")),
         ("links to other pods", spec("NetworkPolicy", "ingress/1/from/2/podSelector"), own_pods),
