@@ -3,6 +3,7 @@
 /** @import { Member, Replies, Worker } from "./replies" */
 import { byId, element } from "./dom.js";
 import { bytes, duration, NONE, number } from "./format.js";
+import { showRouting } from "./routing.js";
 import { Table } from "./table.js";
 
 /** @type {Record<string, string>} */
@@ -64,6 +65,7 @@ function mergeLinks({ nodes }) {
     worker.links += 1;
     worker.connections += link.connections;
     if (link.lingering) worker.lingering = link.lingering;
+    worker.keys ??= link.keys;
     if (link.blocked_ms) worker.blocked_ms = Math.max(worker.blocked_ms ?? 0, link.blocked_ms);
     if ((link.wait_ms ?? -1) > (worker.wait_ms ?? -1)) worker.wait_ms = link.wait_ms;
     if (link.refusing || link.state !== "active") worker.state = link.refusing ? "refusing" : link.state;
@@ -79,6 +81,7 @@ export function showCluster({ cluster, workers: linked, problems }) {
   nodeTable.show(members.map((member) => ({ ...member, hasFailure: failed.has(member.node), link: links.find(({ node }) => node === member.node) })));
   workerTable.show(workers, "No worker is linked.");
   byId("worker-part").hidden = !linked.enabled;
+  showRouting(linked.nodes, workers);
   const textContent = isSafe ? "Safe to lose a node" : "Not safe to lose a node";
   Object.assign(byId("safety"), { textContent, title: why ?? "", hidden: members.length === 1 });
 }

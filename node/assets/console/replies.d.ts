@@ -59,6 +59,21 @@ export interface Worker {
   blocked_ms?: number;
   wait_ms?: number;
   lingering?: { keys: number; left_s: number };
+  keys?: Keys;
+}
+
+export interface Keys {
+  open: number;
+  idle: number;
+  forgotten: number;
+}
+
+export interface Routing {
+  rules: { rule: string; matches: number }[];
+  moved: number;
+  refused: number;
+  failed: number;
+  dropped_rooms: number;
 }
 
 export interface Problem {
@@ -88,7 +103,7 @@ export interface Replies {
   events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: StoredName[]; retained?: StoredName[] };
   trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
   status: { healthy: boolean; problems: Problem[]; cluster: Replies["cluster"]; workers: Replies["workers"] };
-  workers: { enabled: boolean; nodes: { node: string; workers: Worker[] }[] };
+  workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; routing?: Routing }[] };
   cluster: {
     members: Member[];
     links: { node: string; state: string; rtt_us: number }[];

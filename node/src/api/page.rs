@@ -31,6 +31,7 @@ const FILES: &[(&str, &str, &str)] = &[
     own!("format.js", SCRIPT),
     own!("main.js", SCRIPT),
     own!("problems.js", SCRIPT),
+    own!("routing.js", SCRIPT),
     own!("search.js", SCRIPT),
     own!("table.js", SCRIPT),
 ];

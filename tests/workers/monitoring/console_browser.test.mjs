@@ -81,7 +81,30 @@ test("the console marks replayed events, and warns of a configured name only if 
   await page.waitForSelector('#events tr:has-text("chat message") .good:text-is("replayed")');
   await page.waitForSelector(`#events tr:has-text("${MARKUP}") .fault:not(.warn):text-is("replayed, none sent yet")`);
   await page.waitForSelector('#events tr:has-text("new_score") .warn >> text=retained, but clients get "newScore"');
+  assert.ok(await page.locator("#routing").isHidden(), "there are no routing rules");
   await assertLegible(page);
+  assert.deepEqual(faults, []);
+});
+
+test("with routing rules it shows their matches, each worker's keys, and a socket's move", async (context) => {
+  const app = await Application.create(context);
+  app.write("server.js", server(`io.on("connection", (socket) => socket.on("join", (game, ack) => ack(process.pid, socket.join(game))));`));
+  await app.start(["--workers", "2", "--route-by", "event:join[0]", "--route-by", `emit:${MARKUP}[0]`, "node", "server.js"]).serving();
+  const [ann, bob] = [app.client(), app.client()];
+  const first = await ann.emitWithAck("join", "chess");
+  assert.notEqual(await bob.emitWithAck("join", "go"), first);
+  assert.equal(await bob.emitWithAck("join", "chess"), first);
+
+  const { page, faults } = await open(context, app.admin[1]);
+  await page.getByText("Moves: 1 done, 0 refused, 0 failed. Dropped rooms: 1").waitFor();
+  assert.deepEqual(await page.locator("#rules td").allTextContents(), ["event:join[0]", "3", `emit:${MARKUP}[0]`, "0"]);
+  for (const counts of [/\t1\t0\t0$/, /\t0\t1\t0$/]) {
+    await app.until(async () => (await page.locator("#keys tbody tr").allInnerTexts()).some((row) => counts.test(row)));
+  }
+  await assertLegible(page);
+
+  await page.goto(`${app.admin[1]}/#search=${bob.id}`);
+  await page.locator("#timeline li", { hasText: /Moved.*to the worker .*, which has its key/ }).waitFor();
   assert.deepEqual(faults, []);
 });
 
