@@ -329,8 +329,7 @@ keys! {
         workers.resume_timeout: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
         workers.recovery_window: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
         workers.offline_after: "How long a user must have had no socket before a worker gets the event `offline`.";
-        workers.route_by: "The rules that find a room's name, such as \"query:game\" or \"event:join[0].game\".\n\
-            Sockets and requests with the same name share a worker.\n\
+        workers.route_by: "Rules such as \"event:join[0].game\" find a room's name, whose clients then share a worker.\n\
             The empty list states that sockets share no state. Give every node the same setting.";
         workers.serve_http: "Forward the requests that the client port does not serve to the HTTP ports of the ready workers,\n\
             instead of server.upstream.";
