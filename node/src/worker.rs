@@ -32,6 +32,7 @@
 //! | `room_types` | Keeps the room named by the number 7 apart from the room named by the string "7" |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
+//! | `recorder` | Watches the tabs of `starling check` |
 //! | `census` | Which workers have those keys, on all nodes |
 //! | `memberships` | Counts the sockets in the application's rooms |
 //! | `external` | Where the HTTP API and the Redis bridge have sent events |
@@ -69,6 +70,7 @@ mod placement;
 pub(crate) mod profile;
 pub(crate) mod progress;
 mod reconnects;
+pub(crate) mod recorder;
 pub(crate) mod registry;
 pub(crate) mod rendezvous;
 pub(crate) mod replay;

@@ -8,9 +8,11 @@ use std::{
     ffi::OsString,
     fs::{self, File},
     io::{Read as _, Seek as _, SeekFrom},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::{fs::OpenOptionsExt as _, process::CommandExt as _},
     path::{Path, PathBuf},
+    process::Command,
     sync::{Arc, mpsc},
+    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -23,7 +25,7 @@ use super::{
 };
 use crate::{
     app::ApplicationExit,
-    config::{CheckResult, CheckRun, NodeConfig, variable_meant_by},
+    config::{CheckResult, CheckRun, NodeConfig, route_by::RouteBy, variable_meant_by},
     logging::terminal::printable,
 };
 
@@ -54,7 +56,8 @@ pub(super) fn run(
         Ok(created) => created,
         Err(error) => return fail(format_args!("{error:#}")),
     };
-    let start_command = start_command(&Vec::from_iter(env::args_os().skip(2)), start.command());
+    let words = Vec::from_iter(env::args_os().skip(2));
+    let command = start.command().to_vec();
     let (result, results) = mpsc::channel();
     let config = match start::load(start, Some(CheckRun { reloads: reload, output, result }), overrides) {
         Ok(config) => config,
@@ -68,14 +71,22 @@ pub(super) fn run(
     config.warnings.iter().for_each(print_error);
     let processes = config.launch.as_ref().map_or(1, |launch| launch.processes);
     let variables = variables(&config);
+    let start_command = start_command(&words, &command, config.proposed_linger());
+    let lingers = config.proposed_linger().is_some() || !config.drain.linger.is_zero();
     let served = serve(config);
     print_warnings(&path);
     match (results.try_recv(), served) {
         (Ok(CheckResult::Passed), _) => {
             print_line("No fault found in what you tried. This command runs the same set-up:");
             print_line(format_args!("  {variables}{start_command}"));
+            if lingers {
+                print_line(
+                    "Deploy with `starling reload`. Each room then stays in its old process, for at most the time of --linger.",
+                );
+            }
             Exit::Ok
         }
+        (Ok(CheckResult::Rules(rules)), _) => repeat_with(&rules, &words),
         (Ok(CheckResult::Faults(faults)), _) => {
             faults.iter().for_each(|fault| print_line(format_args!("FAULT: {}", printable(fault))));
             Exit::Unhealthy
@@ -94,6 +105,17 @@ pub(super) fn run(
             Exit::Failed
         }
     }
+}
+
+/// Replaces this process with a check that has these rules too, because a node cannot change its rules.
+fn repeat_with(rules: &[RouteBy], words: &[OsString]) -> Exit {
+    let flags = Vec::from_iter(rules.iter().flat_map(|rule| ["--route-by".into(), rule.to_string().into()]));
+    print_line("Checking again with the rules that tie the two tabs together:");
+    for rule in rules {
+        print_line(format_args!("  --route-by {}", quote(&rule.to_string().into())));
+    }
+    let run = |program| Command::new(program).arg("check").args::<_, OsString>(flags).args(words).exec();
+    fail(format_args!("cannot check again: {}", env::current_exe().map_or_else(|error| error, run)))
 }
 
 /// Creates a temporary file for the application's output. Only its owner can read it, because the output may contain
@@ -129,12 +151,13 @@ fn variables(config: &NodeConfig) -> String {
 
 /// The `starling start` command line that runs what `starling check` has just tested. `words` are the arguments after
 /// `check`, and end with the application's `command`.
-fn start_command(words: &[OsString], command: &[OsString]) -> String {
+fn start_command(words: &[OsString], command: &[OsString], linger: Option<Duration>) -> String {
     let flags = words[..words.len().saturating_sub(command.len())].iter();
     let mut flags = Vec::from_iter(flags.filter(|word| *word != "--reload" && *word != "--").map(quote));
     if !flags.iter().any(|flag| flag == "--workers" || flag.starts_with("--workers=")) {
         flags.insert(0, format!("--workers {WORKERS}"));
     }
+    flags.extend(linger.map(|linger| format!("--linger {}", humantime::format_duration(linger))));
     format!("starling start {} -- {}", flags.join(" "), Vec::from_iter(command.iter().map(quote)).join(" "))
 }
 
@@ -152,7 +175,7 @@ mod tests {
     fn the_printed_command_has_the_flags_of_start_and_the_number_of_processes() {
         let line = |words: &[&str], command: usize| {
             let words = Vec::from_iter(words.iter().map(OsString::from));
-            start_command(&words, &words[words.len() - command..])
+            start_command(&words, &words[words.len() - command..], None)
         };
         assert_eq!(line(&["node", "a.js"], 2), "starling start --workers 2 -- node a.js");
         assert_eq!(

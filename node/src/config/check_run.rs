@@ -6,9 +6,10 @@
 use std::{
     fs::File,
     sync::{Arc, mpsc::Sender},
+    time::Duration,
 };
 
-use super::{NodeConfig, SECRET_VARIABLES, variable_meant_by};
+use super::{NodeConfig, SECRET_VARIABLES, route_by::RouteBy, variable_meant_by};
 
 /// The prefixes of the configuration keys that `starling check` ignores. `store.history` is not ignored, because it
 /// decides what clients can read.
@@ -29,6 +30,9 @@ const IGNORED_KEYS: [&str; 11] = [
 const IGNORED_VARIABLES: [&str; 5] =
     ["STARLING_CLUSTER", "STARLING_KEY", "STARLING_READY_PORT", "STARLING_URL", "STARLING_ZONE"];
 
+/// The value of `--linger` that a check with routing rules proposes.
+const LINGER: Duration = Duration::from_hours(1);
+
 /// The options and channels that `starling check` passes to the supervisor, which runs the check.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckRun {
@@ -43,6 +47,8 @@ pub(crate) struct CheckRun {
 #[derive(Debug)]
 pub(crate) enum CheckResult {
     Passed,
+    /// The page needs these routing rules, with which the check must be repeated.
+    Rules(Vec<RouteBy>),
     /// The check has failed. Each text describes a fault and its remedy.
     Faults(Vec<String>),
     /// The check could not decide whether the application works, for this reason.
@@ -68,6 +74,14 @@ impl NodeConfig {
     /// The options of `starling check`, if that command runs this node.
     pub(crate) fn check_run(&self) -> Option<&CheckRun> {
         self.launch.as_ref()?.check.as_ref()
+    }
+
+    /// The value that a check gives to `drain.linger`. Only lingering keeps rooms in memory through a deploy, so it is the
+    /// default with routing rules, unless the operator has chosen what becomes of the clients.
+    pub(crate) fn proposed_linger(&self) -> Option<Duration> {
+        let has_choice =
+            self.is_set_by_operator("drain.linger") || self.launch.as_ref().is_some_and(|it| it.recover || it.resume);
+        (self.workers.has_keys() && !has_choice).then_some(LINGER)
     }
 }
 

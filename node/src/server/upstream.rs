@@ -4,6 +4,7 @@
 //! `headers` rewrites both heads, `target` delivers the request, `upload` streams its body, and `tunnel` relays a
 //! WebSocket. `download` streams the response, and `timeouts` has the time limits. `keys` finds the keys of
 //! `workers.route_by`, `address` the port of a worker, and `relay` reaches one of another instance.
+//! `recording` serves `starling check`.
 //!
 //! Invariants:
 //! - Bodies are streamed with backpressure. One that breaks off never looks complete to its receiver.
@@ -15,6 +16,7 @@ mod address;
 mod download;
 mod headers;
 mod keys;
+mod recording;
 pub(crate) mod relay;
 mod target;
 mod timeouts;
@@ -34,6 +36,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use self::{
     keys::RequestKeys,
+    recording::Recording,
     target::{Delivered, Target, Undelivered},
 };
 pub(super) use self::{
@@ -108,17 +111,7 @@ impl Upstream {
     ) -> Result<Forwarded, Failure> {
         let node: &NodeState = shard.context();
         let (settings, metrics) = (node.settings().clone(), &node.metrics);
-        let refused = |failure: Failure| {
-            metrics.upstream_requests.of(UpstreamResult::Refused).inc();
-            warn_limited!(reason = failure.1.trim_end(), "refused a request for the application");
-            failure
-        };
-        let failed = |error: &dyn std::fmt::Display| {
-            metrics.upstream_requests.of(UpstreamResult::Failed).inc();
-            warn_limited!(%error, "a forwarded request failed; is the application running?");
-            (StatusCode::BAD_GATEWAY, "the application did not respond\n")
-        };
-        self.admit(node, remote, connections, &request).map_err(refused)?;
+        self.admit(node, remote, connections, &request).map_err(|failure| refused(node, failure))?;
         let open = Open::count(&metrics.upstream_open_requests);
         let is_websocket =
             request.method() == Method::GET && request.version() == Version::HTTP_11 && is_upgrade(request.headers());
@@ -132,6 +125,7 @@ impl Upstream {
         } else {
             RequestKeys::default()
         };
+        let recording = Recording::begin(node, &mut head, &mut body);
         headers::rewrite_request(&mut head, &visitor, &settings.config, is_websocket);
         if is_last && !connections.is_shared() && visitor.ends().is_none() {
             // The application then closes first, so that TIME_WAIT does not use up the node's ports.
@@ -142,9 +136,10 @@ impl Upstream {
             Ok(delivered) => delivered,
             Err(error) => {
                 if let Some(failure) = upload_failure.and_then(|mut reason| reason.try_recv().ok()) {
-                    return Err(refused(failure));
+                    return Err(refused(node, failure));
                 }
-                let (failure, is_closed) = (failed(&error), matches!(error, Undelivered::Http(HttpError::Broken(_))));
+                let failure = failed(node, &error);
+                let is_closed = matches!(error, Undelivered::Http(HttpError::Broken(_)));
                 return if is_closed && settings.config.has_application() {
                     Ok(Forwarded::Closed)
                 } else {
@@ -156,7 +151,7 @@ impl Upstream {
         let kind = response.headers().get(header::CONTENT_TYPE);
         worker.take_if(|_| kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")));
         let tunnel = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let client = upgrade.ok_or_else(|| failed(&"it replied 101 to a request for no upgrade"))?;
+            let client = upgrade.ok_or_else(|| failed(node, &"it replied 101 to a request for no upgrade"))?;
             Some(Tunnel::new(
                 client,
                 hyper::upgrade::on(&mut response),
@@ -176,6 +171,9 @@ impl Upstream {
             error
         };
         let mut response = response.map(|body| body.map_err(broken).boxed_unsync());
+        if let Some(recording) = recording {
+            recording.watch_response(&mut response);
+        }
         if let Some(link) = sender {
             Box::pin(keys.take_from(shard, &link, &mut response)).await;
         }
@@ -218,6 +216,18 @@ impl Upstream {
         }
         self.reserve.verdict(lowest) == Verdict::Serve
     }
+}
+
+fn refused(node: &NodeState, failure: Failure) -> Failure {
+    node.metrics.upstream_requests.of(UpstreamResult::Refused).inc();
+    warn_limited!(reason = failure.1.trim_end(), "refused a request for the application");
+    failure
+}
+
+fn failed(node: &NodeState, error: &dyn std::fmt::Display) -> Failure {
+    node.metrics.upstream_requests.of(UpstreamResult::Failed).inc();
+    warn_limited!(%error, "a forwarded request failed; is the application running?");
+    (StatusCode::BAD_GATEWAY, "the application did not respond\n")
 }
 
 /// Holds one unit of a gauge until it is dropped.

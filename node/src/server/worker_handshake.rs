@@ -160,6 +160,9 @@ pub(super) async fn offer<B>(
             }
             Ok(Ok(Verdict::Accept(acceptance))) => {
                 count(WorkerHandshake::Accepted);
+                if let Some(recorder) = shard.context().workers.recorder() {
+                    recorder.note_handshake(conn, request.uri(), request.headers(), &keys);
+                }
                 offer.add_further_keys(&keys).await;
                 offer.assign(new_session, request, &acceptance);
                 return Ok(Some((offer, acceptance)));
@@ -239,13 +242,14 @@ async fn await_old_connection(shard: &Shard, client: &ClientInfo) {
 
 fn wanted_worker(shard: &Shard, client: &ClientInfo, keys: &Matches<'_>) -> Wanted {
     let context = shard.context();
-    match keys.first() {
-        Some(first) => Wanted::Key(first.key, first.rule),
-        None if context.settings().config.workers.has_late_keys() => {
-            context.workers.routing().expected().take(client.address, clock::now()).map_or(Wanted::Any, Wanted::Worker)
-        }
-        None => Wanted::Any,
+    if let Some(first) = keys.first() {
+        return Wanted::Key(first.key, first.rule);
     }
+    let workers = &context.workers;
+    let has_late_keys = context.settings().config.workers.has_late_keys();
+    let expected = if has_late_keys { workers.routing().expected().take(client.address, clock::now()) } else { None };
+    let for_check = || Some(workers.recorder()?.worker_for_handshake(&workers.links())?.hello().id.clone());
+    expected.or_else(for_check).map_or(Wanted::Any, Wanted::Worker)
 }
 
 /// Counts a handshake's keys, and warns if the rules seem to find none.

@@ -3,7 +3,7 @@
 //! Invariant: a worker has at most one link here. A second one replaces the first.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
@@ -27,6 +27,7 @@ use super::{
     placement::Placement,
     profile::Facts,
     reconnects::Reconnects,
+    recorder::Recorder,
     replay::ReplayNames,
     reports::Reports,
     retained::RetainedNames,
@@ -65,6 +66,7 @@ pub(crate) struct Registry {
     emitted: Inbox,
     reconnects: Reconnects,
     routing: Routing,
+    recorder: OnceLock<Arc<Recorder>>,
     pacing: Pacing,
     admissions: Totals,
     external: External,
@@ -180,6 +182,15 @@ impl Registry {
 
     pub(crate) fn routing(&self) -> &Routing {
         &self.routing
+    }
+
+    /// `None` outside `starling check`.
+    pub(crate) fn recorder(&self) -> Option<&Arc<Recorder>> {
+        self.recorder.get()
+    }
+
+    pub(crate) fn start_recorder(&self, has_rules: bool) -> &Recorder {
+        self.recorder.get_or_init(|| Arc::new(Recorder::new(has_rules)))
     }
 
     pub(crate) fn reconnects(&self) -> &Reconnects {

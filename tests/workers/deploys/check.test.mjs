@@ -13,6 +13,29 @@ const chat = (extra = "") => server(`${extra}
   log("started");
   io.on("connection", (socket) => socket.on("join", (room, ack) => { socket.join(room); ack?.(); }));`);
 
+/** Games that live in memory. An event or a request makes one, and a player enters it with its PIN. */
+const games = (extra = "") => server(`${extra}
+  const games = new Set(), make = () => games.add(crypto.randomUUID()).values().toArray().at(-1);
+  app.post("/games", (_, response) => response.json({ pin: make() }));
+  io.on("connection", (socket) => socket
+    .on("make", (ack) => ack({ pin: make() }))
+    .on("enter", ({ pin }, ack) => ack(games.has(pin))));`);
+const RULES = ["--route-by", "event:enter[0].pin", "--route-by", "ack:make[0].pin"];
+
+/** A new tab enters a game. Resolves to whether its process has that. */
+const enter = (tab, pin, name = "guest") => tab.emitWithAck("enter", { version: "1.4.0", name, pin });
+
+/** Opens a game in two tabs that never reconnect. */
+async function play(app, make = (host) => host.emitWithAck("make")) {
+  await app.asked();
+  const host = app.client({ reconnection: false });
+  await app.until(() => host.connected);
+  const { pin } = await make(host);
+  const hasHost = await enter(host, pin, "host");
+  const guest = app.client({ reconnection: false });
+  return { pin, host, guest, works: (await enter(guest, pin)) && hasHost };
+}
+
 /** Runs `starling check` on the command `words`, after writing `source` to the file that its last word names. */
 async function check(t, source, words = ["node", "server.js"], variables = {}) {
   const app = await Application.create(t);
@@ -80,6 +103,59 @@ describe("a check", { concurrency: 4 }, () => {
     const app = await check(t, chat());
     await app.answer("n");
     await app.ends(4, /then reload one\.[^]*FAULT: .*route_by.*--workers 1/);
+  });
+
+  for (const [source, make] of [
+    ["ack:make[0].pin", () => undefined],
+    ["reply:/games[0].pin", (app) => async () => (await fetch(`${app.url}/games`, { method: "POST" })).json()],
+  ]) {
+    test(`finds the rule ${source}, checks again with it, and keeps the game through the deploy`, async (t) => {
+      const app = await check(t, games());
+      const tries = [];
+      for (const works of [false, true, true]) {
+        tries.push(await play(app, make(app)));
+        assert.equal(tries.at(-1).works, works, app.output);
+        await app.answer(works ? "y" : "n");
+      }
+      const { pin, host, guest } = tries.at(-1);
+      await app.asked();
+      guest.disconnect();
+      assert.deepEqual([await enter(host, pin), await enter(app.client(), pin)], [true, true]);
+      await app.answer("y");
+      await app.ends(0, /rule event:enter\[0\].pin: 2 match\(es\)\n[^]*old processes linger[^]*Deploy with `starling reload`/);
+      const flags = `--route-by 'event:enter[0].pin' --route-by '${source}'`;
+      assert.ok(app.output.includes(`  starling start --workers 2 ${flags} --linger 1h -- node server.js\n`), app.output);
+      assert.ok(tries.every(({ pin }) => !app.output.includes(pin)));
+    });
+  }
+
+  test("fails if the rules give each tab a key of its own, although the user has noticed no problem", async (t) => {
+    const app = await check(t, games(), ["--route-by", "event:enter[0].name", "--route-by", "query:pin", "--", "node", "server.js"]);
+    const { host, guest } = await play(app);
+    assert.notEqual(host.seen.hello[0], guest.seen.hello[0]);
+    await app.answer("y");
+    await app.ends(4, /name: 2 match\(es\)\nrule query:pin: 0 match\(es\)\n[^]*FAULT: the two tabs never shared a key/);
+  });
+
+  test("fails if the middleware refuses a socket that moves", async (t) => {
+    const once = `io.use((socket, next) => fs.writeFile(socket.handshake.auth.ticket, "", { flag: "wx" }, (error) => next(error ?? undefined)));`;
+    const app = await check(t, games(once), [...RULES, "--", "node", "server.js"]);
+    await app.asked();
+    const { pin } = await app.client({ auth: { ticket: "first" } }).emitWithAck("make");
+    const guest = app.client({ auth: (send) => send({ ticket: crypto.randomUUID() }) });
+    guest.on("connect", () => guest.emit("enter", { pin }, () => (guest.hasEntered = true)));
+    await app.until(() => guest.hasEntered);
+    await app.answer("y");
+    await app.ends(4, /1 refused[^]*FAULT: the middleware has refused sockets that moved/);
+  });
+
+  test("names the rules and --linger if one process loses its game in the deploy", async (t) => {
+    const app = await check(t, games(), ["--workers", "1", "--", "node", "server.js"]);
+    const { host, guest } = await play(app);
+    for (const tab of [host, guest]) tab.io.reconnection(true);
+    await app.answer("y");
+    await app.answer("n");
+    await app.ends(4, /check again with --route-by 'event:enter\[0\].pin' --route-by 'ack:make\[0\].pin' --linger 1h\n$/);
   });
 
   test("finds a Python handler that raises after its socket has moved, and advises against --resume if the user then reports a problem", async (t) => {

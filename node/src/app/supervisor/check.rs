@@ -1,11 +1,14 @@
 //! The steps of `starling check`: the operator tries the application in a browser, the node redeploys it once, and the
-//! operator tries it again.
+//! operator tries it again. If the first try fails on several processes, `discovery` searches for routing rules.
 //!
 //! Invariants:
 //! - The node sends no event itself.
 //! - Room memberships are compared before the operator's second try, because reloading a tab would hide a lost room.
 
 mod answers;
+mod discovery;
+mod keys;
+mod search;
 mod tabs;
 
 use std::{future::pending, net::SocketAddr, time::Duration};
@@ -15,13 +18,18 @@ use tokio::time::{Instant, sleep, timeout};
 use self::answers::{Answers, print_line};
 use super::{faults::Faults, lost_rooms, workers::until};
 use crate::{
-    config::{AdapterMode, CheckResult, CheckRun},
+    config::{AdapterMode, CheckResult, CheckRun, route_by::RouteBy},
     logging::terminal::printable,
+    runtime::clock,
     shard::context::Context,
     state::{
         application::early_pages::ATTACH_TIME,
         reloads::{DeploySummary, ReloadOptions, ReloadReport, Strategy},
         shutdown::Urgency,
+    },
+    worker::{
+        recorder::{Recorder, traffic::Traffic},
+        route::activity::RoutingReport,
     },
 };
 
@@ -29,6 +37,11 @@ use crate::{
 const FIRST: &str = "Open the page as two users, act in each tab, and then reload one. Does each tab show the other's \
                      presence and action, and did the reload bring back all that it should?";
 const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
+/// The reload shows whether a new socket finds its room in a lingering process.
+const SECOND_IF_LINGERING: &str = "Act again, and then reload one tab. Does each tab show the other's presence and action, \
+                                   and did the reload bring back all that it should?";
+const NO_SHARED_KEY: &str = "the two tabs never shared a key, so the rules do not keep a room in one process. Correct the \
+                             rules without a match, or check without rules to search for them";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for a worker's next report of events without a handler. A worker sends one every second.
 const REPORT_TIME: Duration = Duration::from_millis(1_500);
@@ -36,7 +49,8 @@ const REPORT_TIME: Duration = Duration::from_millis(1_500);
 /// Runs the check and then stops the node. Under `starling start` it does nothing.
 pub(super) async fn run(node: &Context, processes: u16) -> ! {
     let Some(run) = node.settings().config.check_run().cloned() else { pending::<!>().await };
-    let check = Check { node, run: &run, processes };
+    let recorder = node.workers.start_recorder(node.settings().config.workers.has_keys());
+    let check = Check { node, run: &run, recorder, processes };
     tokio::select! {
         biased;
         () = node.shutdown.reaches(Urgency::Paced) => {}
@@ -52,6 +66,7 @@ pub(super) async fn run(node: &Context, processes: u16) -> ! {
 struct Check<'a> {
     node: &'a Context,
     run: &'a CheckRun,
+    recorder: &'a Recorder,
     processes: u16,
 }
 
@@ -71,9 +86,25 @@ impl Check<'_> {
             self.url(),
             sharing.unwrap_or_default()
         )));
-        if !self.first_answer(&mut answers).await? {
-            return Ok(CheckResult::Faults(vec![self.fault_before_deploy()]));
+        let works = self.first_answer(&mut answers).await?;
+        if !works && self.spreads_rooms() {
+            let rules = self.discover_rules(&mut answers).await;
+            if !rules.is_empty() {
+                return Ok(CheckResult::Rules(rules));
+            }
         }
+        for line in self.routing().iter().flat_map(RoutingReport::lines) {
+            print_line(printable(line));
+        }
+        let mut found = self.routing_faults();
+        found.extend(self.lacks_shared_key().then(|| NO_SHARED_KEY.to_owned()));
+        found.extend((!works && found.is_empty()).then(|| self.fault_before_deploy()));
+        if found.is_empty() { self.try_deploy(&mut answers).await } else { Ok(CheckResult::Faults(found)) }
+    }
+
+    async fn try_deploy(&self, answers: &mut Answers) -> Result<CheckResult, String> {
+        let rules =
+            if self.recorder.records_values() { self.find_rules(&Traffic::default()).await } else { Vec::new() };
         let mut faults = Faults::begin(self.node);
         let report = self.deploy(&mut faults).await?;
         if let Some(error) = report.error {
@@ -90,10 +121,13 @@ impl Check<'_> {
             found.extend((missing > 0).then_some(text));
         }
         found.extend(report.warning);
-        let answer = answers.ask(SECOND).await;
+        let answer = answers.ask(if self.linger().is_zero() { SECOND } else { SECOND_IF_LINGERING }).await;
         sleep(REPORT_TIME).await;
         found.extend(faults.findings(1));
-        found.extend((answer == Some(false)).then(|| Check::fault_after_deploy(report.summary)));
+        found.extend(self.routing_faults());
+        if answer == Some(false) {
+            found.push(self.fault_after_deploy(report.summary, &rules));
+        }
         if !found.is_empty() {
             return Ok(CheckResult::Faults(found));
         }
@@ -162,6 +196,35 @@ impl Check<'_> {
         self.workers().max(self.processes.into()) > 1 && !self.node.settings().config.workers.has_keys()
     }
 
+    /// How long the deploy lets the old processes linger.
+    fn linger(&self) -> Duration {
+        let config = &self.node.settings().config;
+        config.proposed_linger().unwrap_or(config.drain.linger)
+    }
+
+    /// `None` without rules.
+    fn routing(&self) -> Option<RoutingReport> {
+        let activity = self.node.workers.routing().activity();
+        activity.report(self.node.settings().config.workers.route_rules(), &self.node.metrics, clock::now())
+    }
+
+    fn routing_faults(&self) -> Vec<String> {
+        let Some(mut report) = self.routing() else { return Vec::new() };
+        // A check can take longer than the time for which a refusal counts as recent.
+        report.has_refusals = report.refused > 0;
+        let mut found = Vec::from_iter(report.problems().into_iter().map(|(_, text)| text));
+        found.extend(
+            (report.failed > 0)
+                .then(|| format!("{} socket(s) could not reach the process of their key", report.failed)),
+        );
+        found
+    }
+
+    fn lacks_shared_key(&self) -> bool {
+        let is_recorded = !matches!(self.node.settings().config.workers.route_rules(), [] | [RouteBy::Namespace]);
+        is_recorded && !self.recorder.read(keys::are_shared)
+    }
+
     /// Asks the operator whether the application works in the browser before the deploy, and returns the answer. Asks
     /// again after a yes if the open tabs do not make a valid test.
     async fn first_answer(&self, answers: &mut Answers) -> Result<bool, String> {
@@ -177,11 +240,15 @@ impl Check<'_> {
     }
 
     async fn deploy(&self, faults: &mut Faults<'_>) -> Result<ReloadReport, String> {
-        let (strategy, verb) =
-            if self.run.reloads { (Strategy::StartFirst, "reloading") } else { (Strategy::Restart, "restarting") };
+        let linger = self.linger();
+        let (strategy, verb) = match (linger.is_zero(), self.run.reloads) {
+            (false, _) => (Strategy::StartFirst, "reloading, while the old processes linger"),
+            (true, true) => (Strategy::StartFirst, "reloading"),
+            (true, false) => (Strategy::Restart, "restarting"),
+        };
         print_line(format_args!("{verb}; leave the tabs alone"));
         let reloads = &self.node.reloads;
-        let begun = reloads.request(ReloadOptions { strategy, ..ReloadOptions::default() }, self.processes);
+        let begun = reloads.request(ReloadOptions { strategy, linger, ..ReloadOptions::default() }, self.processes);
         let id = begun.ok_or("another deploy is running")?.id;
         let summary = || reloads.report(Some(id))?.summary;
         until(|| summary().is_some()).await;
@@ -194,7 +261,7 @@ impl Check<'_> {
     /// only an ordinary reconnect.
     fn note_idle_flags(&self, summary: &DeploySummary) {
         let links = self.node.workers.links();
-        if summary.resumed > 0 {
+        if summary.resumed > 0 || !self.linger().is_zero() {
             return;
         }
         if links.iter().any(|link| link.hello().resume) {
@@ -216,13 +283,13 @@ impl Check<'_> {
             });
             return format!(
                 "the page does not work on several processes. {}If each has its own state in memory, keep each room in \
-                 one process with workers.route_by, or check again with --workers 1",
+                 one process with --route-by (workers.route_by), or check again with --workers 1",
                 adapter.unwrap_or_default()
             );
         }
         let text = if self.workers() > 1 {
-            "the page does not work although workers.route_by is set. Make sure that both tabs send the same key, or \
-             check again with --workers 1"
+            "the page does not work although the tabs have shared a key. Add a rule for each other message that names or \
+             makes the room, or check again with --workers 1"
         } else {
             "the page does not work on one process, before any deploy. Read the application's output, and try the page \
              without Starling"
@@ -230,7 +297,13 @@ impl Check<'_> {
         text.to_owned()
     }
 
-    fn fault_after_deploy(summary: Option<DeploySummary>) -> String {
+    /// `rules` are those that the search has found before the deploy.
+    fn fault_after_deploy(&self, summary: Option<DeploySummary>, rules: &[RouteBy]) -> String {
+        if !self.linger().is_zero() {
+            return "the page does not work after a deploy, although the old processes linger. A reloaded tab reaches a \
+                    new process, so a rule must read the message with which it returns to its room"
+                .to_owned();
+        }
         let remedy = if summary.is_some_and(|summary| summary.resumed > 0) {
             "With --resume, the page does not notice the deploy, so it restores nothing that the old process had in \
              memory. Check again without --resume"
@@ -241,9 +314,14 @@ impl Check<'_> {
             "The tabs have reconnected as after any restart, so the page must sign in and load its state at each \
              `connect`"
         };
+        let flags = match rules {
+            _ if self.node.settings().config.workers.has_keys() => String::new(),
+            [] => "--route-by RULE ".to_owned(),
+            _ => rules.iter().map(|rule| format!("--route-by '{rule}' ")).collect(),
+        };
         format!(
-            "the page does not work after a deploy. {remedy}. No flag keeps a game or a document that exists only in \
-             memory: save it outside the process"
+            "the page does not work after a deploy. {remedy}. If a game or a document exists only in memory, save it \
+             outside the process, or check again with {flags}--linger 1h"
         )
     }
 }

@@ -88,6 +88,9 @@ impl RequestKeys {
             matches.extend(rules.in_redirect(path, &target));
         }
         shard.context().workers.routing().activity().count(&matches);
+        if let Some(recorder) = shard.context().workers.recorder() {
+            recorder.note_request_keys(self.keys.iter().copied().chain(matches.iter().map(|found| found.key)));
+        }
         join_all(matches.iter().map(|found| key_task::take(shard, link, found.key))).await;
     }
 }

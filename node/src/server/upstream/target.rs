@@ -215,6 +215,9 @@ impl Target {
         // While this node shuts down, stopping workers still get requests, because no new worker will replace them and
         // load balancers may still route here.
         links.retain(|link| link.serves_pages() && (!link.is_stopping() || !node.shutdown.is_accepting()));
+        if let Some(only) = node.workers.recorder().and_then(|recorder| recorder.only_worker(&links)) {
+            links = vec![only];
+        }
         let first = self.rotation.replace(self.rotation.get().wrapping_add(1)).checked_rem(links.len())?;
         links.rotate_left(first);
         let untried = links.into_iter().filter(|link| !unreachable.contains(&link.id()));

@@ -73,7 +73,7 @@ impl Workers {
     pub(crate) fn new(env: &Env) -> Workers {
         Workers {
             enabled: env.settings.config.workers.enabled,
-            reads_packets: env.settings.config.workers.has_late_keys(),
+            reads_packets: env.settings.config.workers.has_late_keys() || env.settings.config.check_run().is_some(),
             peers: Peers::new(
                 env.settings.config.workers.route_rules() == [RouteBy::Namespace],
                 env.context.mesh.is_some(),
@@ -89,7 +89,7 @@ impl Workers {
         self.enabled
     }
 
-    /// Whether packets must pass the `Router`, because they can have routing keys.
+    /// Whether packets must pass the `Router`, because they can have routing keys or `starling check` records them.
     pub(crate) fn reads_packets(&self) -> bool {
         self.reads_packets
     }

@@ -236,6 +236,9 @@ impl<'a> Handshaker<'a> {
         let Some(Handshake { link, closed, saved, route, rule, .. }) = self.state.offered.remove(&id) else {
             return false;
         };
+        if let Some(recorder) = self.env.context.workers.recorder() {
+            recorder.note_opened(id, (self.env.shard, key), link.id());
+        }
         let stays = !closed && (link.is_open() || saved.is_some());
         self.connections.insert(key, Owned::new(id, link, saved, route.map(|route| (route, rule))));
         stays

@@ -63,7 +63,7 @@ impl<'a, G: Host> Router<'a, G> {
                 if let Some(found) = self.first_missing(owned, &matches, Role::Event) {
                     return self.search(key, nsp, found);
                 }
-                self.gateway.env().context.workers.routing().activity().count(&matches);
+                self.note_input(key, owned, packet, &matches);
                 if let Some((id, rules)) = ack
                     && let Some(owned) = self.gateway.workers_mut().connections.get_mut(key)
                     && !owned.late_keys_mut().expect_ack(nsp, id, rules)
@@ -83,11 +83,20 @@ impl<'a, G: Host> Router<'a, G> {
                 {
                     return self.search(key, nsp, found);
                 }
-                self.gateway.env().context.workers.routing().activity().count(&matches);
+                self.note_input(key, owned, packet, &matches);
             }
             Packet::Connect { .. } | Packet::Disconnect { .. } | Packet::Ack { .. } | Packet::ConnectError { .. } => {}
         }
         Ok(())
+    }
+
+    fn note_input(&self, key: ConnKey, owned: &Owned, packet: &Packet, matches: &Matches<'_>) {
+        let env = self.gateway.env();
+        env.context.workers.routing().activity().count(matches);
+        if let Some(recorder) = env.context.workers.recorder() {
+            recorder.note_input((env.shard, key), owned.link.id(), packet);
+            recorder.note_keys((env.shard, key), matches);
+        }
     }
 
     /// The first key that the connection lacks. Only that of the first match has the given role.
@@ -130,6 +139,9 @@ impl<'a, G: Host> Router<'a, G> {
 impl<G: Host> Router<'_, G> {
     pub(crate) fn check_action(&mut self, link: &Arc<Link>, key: ConnKey, action: &Action) -> Option<Step> {
         let (Action::Write { packet, .. } | Action::Emit { packet, .. }) = action else { return None };
+        if let Some(recorder) = self.gateway.env().context.workers.recorder() {
+            recorder.note_output((self.gateway.env().shard, key), packet);
+        }
         let mut matches = match packet.kind() {
             Kind::Event => Rules::of(&self.gateway.env().settings.config).in_emit(packet.json()),
             Kind::Ack => {
@@ -139,7 +151,11 @@ impl<G: Host> Router<'_, G> {
             }
             Kind::Connect | Kind::Disconnect | Kind::ConnectError => return None,
         };
-        self.gateway.env().context.workers.routing().activity().count(&matches);
+        let env = self.gateway.env();
+        env.context.workers.routing().activity().count(&matches);
+        if let Some(recorder) = env.context.workers.recorder() {
+            recorder.note_keys((env.shard, key), &matches);
+        }
         let workers = self.gateway.workers();
         let owned = workers.connections.get(key).filter(|_| !matches.is_empty())?;
         matches.retain(|it| !owned.has_key(it.key) && workers.takes.get(link.id(), it.key, self.now) != Some(false));
@@ -150,6 +166,9 @@ impl<G: Host> Router<'_, G> {
         let env = self.gateway.env();
         let mut matches = Rules::of(&env.settings.config).in_emit(broadcast.packet.json());
         env.context.workers.routing().activity().count(&matches);
+        if let Some(recorder) = env.context.workers.recorder() {
+            recorder.note_broadcast(&broadcast.packet, &matches);
+        }
         matches.retain(|it| self.gateway.workers().takes.get(link.id(), it.key, self.now).is_none());
         // Every process repeats the broadcasts that reach it through the application's own adapter.
         let adapter = || env.context.application.sharing().report(self.now)?.adapter;

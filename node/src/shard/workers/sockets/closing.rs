@@ -23,6 +23,9 @@ const PARK_WAIT: Duration = Duration::from_secs(2);
 pub(crate) fn detach(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
     cancel_all(gateway, key, now);
     gateway.workers_mut().connections.detach(key, reason);
+    if let Some(recorder) = gateway.env().context.workers.recorder() {
+        recorder.note_closed((gateway.env().shard, key));
+    }
 }
 
 /// Closes a connection's transport after all earlier output.
