@@ -59,15 +59,14 @@ function deploy(app, version, ...flags) {
   return app.deploy("reload", flags);
 }
 
-/** Opens games at `entry` until one runs in a process of `host`. */
+/** Opens a game at `host`, whose process gets it, and keeps it open through `entry`. */
 async function gameOn(host, entry) {
-  for (;;) {
-    const game = randomUUID();
-    const socket = player(entry, game);
-    const { pid } = await move(socket);
-    if (runs(host, pid)) return { game, socket, pid };
-    socket.disconnect();
-  }
+  const game = randomUUID();
+  await host.page(`/version?game=${game}`);
+  const socket = player(entry, game);
+  const { pid } = await move(socket);
+  assert.ok(runs(host, pid));
+  return { game, socket, pid };
 }
 
 describe("lingering", { concurrency: 3 }, () => {

@@ -199,6 +199,7 @@ describe("route_by namespace, in applications", () => {
 
   test("a second namespace of another worker is refused with the remedy", async () => {
     await Promise.all([start(nodes), start(nodes)]);
+    await Promise.all(KEYS.map((key) => connect(nodes[0], { namespace: `/doc-${key}` })));
     const first = await connect(nodes[0], { namespace: "/doc-first" });
     const enter = (socket) =>
       Promise.race([next(socket, "connect").then(() => "connected"), next(socket, "connect_error").then(String)]);
