@@ -81,7 +81,8 @@ pub(super) fn run(
             print_line(format_args!("  {variables}{start_command}"));
             if lingers {
                 print_line(
-                    "Deploy with `starling reload`. Each room then stays in its old process, for at most the time of --linger.",
+                    "Deploy with `starling reload`. Each room then stays in its old process, for at most the time \
+                     of --linger.",
                 );
             }
             Exit::Ok

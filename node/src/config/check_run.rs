@@ -76,8 +76,8 @@ impl NodeConfig {
         self.launch.as_ref()?.check.as_ref()
     }
 
-    /// The value that a check gives to `drain.linger`. Only lingering keeps rooms in memory through a deploy, so it is the
-    /// default with routing rules, unless the operator has chosen what becomes of the clients.
+    /// The value that a check gives to `drain.linger`. Only lingering keeps rooms in memory through a deploy, so it is
+    /// the default with routing rules, unless the operator has chosen what becomes of the clients.
     pub(crate) fn proposed_linger(&self) -> Option<Duration> {
         let has_choice =
             self.is_set_by_operator("drain.linger") || self.launch.as_ref().is_some_and(|it| it.recover || it.resume);

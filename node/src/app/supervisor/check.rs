@@ -38,10 +38,10 @@ const FIRST: &str = "Open the page as two users, act in each tab, and then reloa
                      presence and action, and did the reload bring back all that it should?";
 const SECOND: &str = "Act again, without reloading. Does each tab show the other's presence and action?";
 /// The reload shows whether a new socket finds its room in a lingering process.
-const SECOND_IF_LINGERING: &str = "Act again, and then reload one tab. Does each tab show the other's presence and action, \
-                                   and did the reload bring back all that it should?";
-const NO_SHARED_KEY: &str = "the two tabs never shared a key, so the rules do not keep a room in one process. Correct the \
-                             rules without a match, or check without rules to search for them";
+const SECOND_IF_LINGERING: &str = "Act again, and then reload one tab. Does each tab show the other's presence and \
+                                   action, and did the reload bring back all that it should?";
+const NO_SHARED_KEY: &str = "the two tabs never shared a key, so the rules do not keep a room in one process. \
+                             Correct the rules without a match, or check without rules to search for them";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for a worker's next report of events without a handler. A worker sends one every second.
 const REPORT_TIME: Duration = Duration::from_millis(1_500);
@@ -288,8 +288,8 @@ impl Check<'_> {
             );
         }
         let text = if self.workers() > 1 {
-            "the page does not work although the tabs have shared a key. Add a rule for each other message that names or \
-             makes the room, or check again with --workers 1"
+            "the page does not work although the tabs have shared a key. Add a rule for each other message that \
+             names or makes the room, or check again with --workers 1"
         } else {
             "the page does not work on one process, before any deploy. Read the application's output, and try the page \
              without Starling"

@@ -13,10 +13,10 @@ use crate::{
     worker::{recorder::traffic::Traffic, rooms::unescape},
 };
 
-const INTRODUCTION: &str = "The rooms may live in one process's memory. To find the rules that keep each in its process, \
-                            new pages now all reach the same one.";
-const QUESTION: &str = "Open the page anew in both tabs, and meet in a new room with another name. Act in each tab, and \
-                        then reload one. Does it all work now?";
+const INTRODUCTION: &str = "The rooms may live in one process's memory. To find the rules that keep each in its \
+                            process, new pages now all reach the same one.";
+const QUESTION: &str = "Open the page anew in both tabs, and meet in a new room with another name. Act in each tab, \
+                        and then reload one. Does it all work now?";
 const NOT_OPENED: &str = "That shows nothing yet: both tabs must load the page anew.";
 
 impl Check<'_> {
