@@ -150,7 +150,7 @@ pub(crate) async fn run(shard: Rc<Shard>, job: KeyJob) {
             follow(&shard, connection, &link, &found, role).await;
             shard.with(|gateway| Router::new(gateway, clock::now()).end_wait(connection));
         }
-        KeyJob::Made { link, connection, found, taking } => {
+        KeyJob::Made { link, held, found, taking } => {
             let claims = join_all(found.iter().map(|it| take(&shard, &link, it.key))).await;
             let taken = Vec::from_iter(found.iter().zip(&claims).filter(|it| it.1.is_some()).map(|it| it.0));
             drop(taking);
@@ -158,9 +158,7 @@ pub(crate) async fn run(shard: Rc<Shard>, job: KeyJob) {
                 for (found, claim) in found.iter().zip(&claims) {
                     gateway.workers_mut().takes.insert(link.id(), found.key, claim.is_some(), clock::now());
                 }
-                if let Some(connection) = connection {
-                    Router::new(gateway, clock::now()).note_made(&link, connection, &taken);
-                }
+                Router::new(gateway, clock::now()).note_made(&link, &held, &taken);
                 gateway.workers_mut().note_wait_ended();
             });
         }

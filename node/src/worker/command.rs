@@ -329,6 +329,7 @@ pub(crate) enum Action {
     Close,
     Drain,
     Save { namespace: ByteString, state: Bytes },
+    Departed,
     Released { kept: bool },
     Resumed { namespace: ByteString },
     Parked { namespace: ByteString },
@@ -351,6 +352,7 @@ impl Action {
             | Action::Close
             | Action::Drain
             | Action::Save { .. }
+            | Action::Departed
             | Action::Released { .. }
             | Action::Resumed { .. }
             | Action::Parked { .. }

@@ -104,7 +104,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122..=124 | 126 => {
+        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122..=124 | 126 | 128 => {
             Command::Connection(fields.conn()?, action(kind, fields)?)
         }
         73 => Command::Broadcast(broadcast(fields)?),
@@ -205,6 +205,7 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         }
         123 => Action::Settled,
         124 => Action::Seen,
+        128 => Action::Departed,
         _ => Action::Close,
     })
 }

@@ -18,7 +18,7 @@ use super::{
         selection::{audience, room_key},
     },
     host::{Host, Parts},
-    moves::mover::Mover,
+    moves::{key_moves, mover::Mover},
     ordering::{operation::Step, storage, subscription::HistoryJoin},
     recovery::restorer::Restorer,
     sockets::{
@@ -125,6 +125,7 @@ impl<G: Host> Executor<'_, G> {
             Action::Settled => self.gateway.workers_mut().waits.note_settled(key, self.now),
             Action::Seen => self.gateway.workers_mut().connections.unseen_mut().confirm(key),
             Action::Drain => self.gateway.delivery().await_drain(key),
+            Action::Departed => key_moves::leave_old_rooms(self.gateway, key, self.now),
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Parked { namespace } => closing::handle_parked(self.gateway, key, &namespace, self.now),

@@ -18,7 +18,11 @@ use super::{
     clients::{connections::Role, handshakes::Handshaker},
     delivery::{Delivery, selection::Selector},
     ordering::{
-        operation::Recipients, order::Order, storage::Request, subscription::Subscription, value_writes::ValueRequest,
+        operation::{Held, Recipients},
+        order::Order,
+        storage::Request,
+        subscription::Subscription,
+        value_writes::ValueRequest,
     },
     state::Workers,
 };
@@ -54,7 +58,7 @@ pub(crate) enum KeyJob {
     /// A client, whose worker is at `link`, has named a key that its connection lacks.
     Named { connection: ConnKey, link: Arc<Link>, found: Match<'static>, role: Role },
     /// A worker is sending new keys, to one connection or in a broadcast. That output waits until `taking` is dropped.
-    Made { link: Arc<Link>, connection: Option<ConnKey>, found: Vec<Match<'static>>, taking: Arc<()> },
+    Made { link: Arc<Link>, held: Held, found: Vec<Match<'static>>, taking: Arc<()> },
 }
 
 /// The gateway. The methods from `handle_packet` to `close_gracefully` may call back into worker mode.

@@ -14,6 +14,6 @@ pub(crate) mod audit;
 pub(super) mod balancer;
 pub(crate) mod handover;
 pub(crate) mod key_holder;
-mod key_moves;
+pub(super) mod key_moves;
 pub(crate) mod mover;
 pub(crate) mod router;

@@ -75,6 +75,7 @@ export class Releaser {
    */
   #leaveForKey(connection: Connection, left: readonly string[]): void {
     for (const socket of connection.sockets) if (socket.connected) this.#sessions.saveForKey(socket, left);
+    connection.link.send(frames.departed(connection.conn));
     connection.released = "key";
     this.#remove(connection, "transport close");
   }

@@ -196,6 +196,7 @@ export const frames = {
   stop: (window: number) => w.begin(85).u32(window).finish(),
   ping: () => w.begin(86).finish(),
   save: (conn: number, namespace: string, state: Buffer) => w.begin(87).u64(conn).str(namespace).bytes(state).finish(),
+  departed: (conn: number) => w.begin(128).u64(conn).finish(),
   released: (conn: number, kept: boolean) => w.begin(88).u64(conn).u8(Number(kept)).finish(),
   resumed: (conn: number, namespace: string) => w.begin(89).u64(conn).str(namespace).finish(),
   ready: () => w.begin(90).finish(),

@@ -66,8 +66,12 @@ impl<'a, G: Host> KeyHolder<'a, G> {
 
     /// Gives the connection the keys that its worker has made.
     pub(super) fn add_made(&mut self, found: &[&Match<'_>]) {
-        if self.settled().is_some() && !found.is_empty() {
-            self.note_first_rooms(found, Role::Event);
+        if found.is_empty() {
+            return;
+        }
+        // The client's next event may have begun a move already. The new key's rooms then stay behind too.
+        self.note_first_rooms(found, Role::Event);
+        if self.settled().is_some() {
             for found in found.iter().rev() {
                 self.add(found, Role::Event);
             }
@@ -150,16 +154,18 @@ impl<'a, G: Host> KeyHolder<'a, G> {
         self.gateway.pass_queued_acks(self.key, self.now);
     }
 
-    /// Records which rooms precede the connection's first key. A handler that makes a key joins its room first.
+    /// Records which rooms precede the connection's first key. Those that are named after a key do not, because a
+    /// handler that makes a key joins its room first.
     fn note_first_rooms(&mut self, found: &[&Match<'_>], role: Role) {
-        let mut rooms = match role {
+        let rooms = match role {
             Role::Event => all_rooms(self.gateway, self.key),
             Role::Session => Vec::new(),
             Role::Auth | Role::Further => return,
         };
-        rooms.retain(|(_, room)| !found.iter().any(|key| is_named_after(parse_name(room).0, &key.text)));
         if let Some(owned) = self.gateway.workers_mut().connections.get_mut(self.key) {
-            owned.late_keys_mut().set_first_rooms(rooms);
+            let late = owned.late_keys_mut();
+            late.set_first_rooms(rooms);
+            late.drop_first_rooms(|room| found.iter().any(|key| is_named_after(parse_name(room).0, &key.text)));
         }
     }
 
@@ -183,7 +189,7 @@ impl<'a, G: Host> KeyHolder<'a, G> {
 }
 
 /// Whether a room's name is a key, alone or beside a separator, as in `game:7`.
-fn is_named_after(room: &str, key: &str) -> bool {
+pub(super) fn is_named_after(room: &str, key: &str) -> bool {
     let is_apart = |neighbour: Option<char>| !neighbour.is_some_and(char::is_alphanumeric);
     let is_whole =
         |(at, _)| is_apart(room[..at].chars().next_back()) && is_apart(room[at + key.len()..].chars().next());

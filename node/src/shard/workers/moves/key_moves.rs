@@ -1,6 +1,6 @@
 //! What sets a move to the worker of a key apart from a resume: the rooms that it carries, and how a failure is handled.
 
-use std::time::Instant;
+use std::{collections::HashSet, time::Instant};
 
 use bytestring::ByteString;
 
@@ -11,10 +11,14 @@ use crate::{
     metrics::{CauseClass, KeyMove},
     shard::{
         socket_ref::SocketRef,
-        workers::{clients::connections::Role, host::Host, sockets::admission::rooms_of},
+        workers::{
+            clients::connections::Role,
+            host::Host,
+            sockets::{admission::rooms_of, changes::Changes},
+        },
     },
     trace::Cause,
-    worker::route::activity::Fault,
+    worker::{command::Change, route::activity::Fault},
 };
 
 /// Those of a moving socket's `rooms` that it stays in.
@@ -28,6 +32,17 @@ pub(super) fn carried_rooms(gateway: &impl Host, socket: &SocketRef, rooms: &[By
     let carried = Vec::from_iter(carried.cloned());
     gateway.env().context.metrics.worker_key_rooms_dropped.inc_by((rooms.len() - carried.len()) as u64);
     carried
+}
+
+/// Takes a connection's sockets out of the rooms that stay behind, before their `disconnect` handlers send to those.
+pub(crate) fn leave_old_rooms(gateway: &mut impl Host, key: ConnKey, now: Instant) {
+    for socket in gateway.clients().sockets_of(key) {
+        let mut rooms = rooms_of(gateway, &socket);
+        let carried = carried_rooms(gateway, &socket, &rooms);
+        let carried: HashSet<&ByteString> = carried.iter().collect();
+        rooms.retain(|room| !carried.contains(room));
+        Changes::new(gateway, &socket, now).apply(&Change::Leave(rooms), &[]);
+    }
 }
 
 /// Records that a connection's sockets have been sent to their new worker.

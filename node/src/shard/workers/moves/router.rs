@@ -4,13 +4,13 @@
 //! `shard::key_task` does the waiting. A client's packet stays in its queue meanwhile, and is then examined again.
 
 use std::{
-    sync::{Arc, Weak},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use protocol::socketio::Packet;
 
-use super::key_holder::KeyHolder;
+use super::key_holder::{KeyHolder, is_named_after};
 use crate::{
     config::AdapterMode,
     formats::conn_key::ConnKey,
@@ -159,7 +159,7 @@ impl<G: Host> Router<'_, G> {
         let workers = self.gateway.workers();
         let owned = workers.connections.get(key).filter(|_| !matches.is_empty())?;
         matches.retain(|it| !owned.has_key(it.key) && workers.takes.get(link.id(), it.key, self.now) != Some(false));
-        self.take(link, Some(key), matches).map(|taking| Step::AwaitKeys { held: Held::Connection(key), taking })
+        self.take(link, Held::Connection(key), matches)
     }
 
     pub(crate) fn check_broadcast(&mut self, link: &Arc<Link>, broadcast: &Broadcast) -> Option<Step> {
@@ -175,25 +175,38 @@ impl<G: Host> Router<'_, G> {
         if matches.is_empty() || adapter().is_some_and(|it| it.mode == AdapterMode::Keep && it.name.is_some()) {
             return None;
         }
-        let held = Held::Recipients(Box::new(broadcast.target.clone()));
-        self.take(link, None, matches).map(|taking| Step::AwaitKeys { held, taking })
+        self.take(link, Held::Recipients(Box::new(broadcast.target.clone())), matches)
     }
 
-    fn take(&mut self, link: &Arc<Link>, connection: Option<ConnKey>, matches: Matches<'_>) -> Option<Weak<()>> {
+    fn take(&mut self, link: &Arc<Link>, held: Held, matches: Matches<'_>) -> Option<Step> {
         if matches.is_empty() || !link.takes_clients() {
             return None;
         }
         let taking = Arc::new(());
-        let wait = Arc::downgrade(&taking);
+        let wait = Step::AwaitKeys { held: held.clone(), taking: Arc::downgrade(&taking) };
         let found = matches.into_iter().take(PACKET_KEYS_MAX).map(Match::into_owned).collect();
-        self.gateway.spawn_key_job(KeyJob::Made { link: link.clone(), connection, found, taking });
+        self.gateway.spawn_key_job(KeyJob::Made { link: link.clone(), held, found, taking });
         Some(wait)
     }
 
-    /// Gives the keys that a worker has made to the connection that is about to receive them.
-    pub(crate) fn note_made(&mut self, link: &Link, key: ConnKey, found: &[&Match<'_>]) {
-        if self.gateway.workers().connections.belongs_to(key, link.id()) {
-            KeyHolder::new(self.gateway, key, self.now).add_made(found);
+    /// Gives the keys that a worker has made to its connections that are about to receive them. A broadcast counts only
+    /// if it goes to one socket or to the room of such a key, because a lobby also learns of the games of others.
+    pub(crate) fn note_made(&mut self, link: &Link, held: &Held, found: &[&Match<'_>]) {
+        let is_own = |room: &str| {
+            found.iter().any(|it| is_named_after(room, &it.text))
+                || self.gateway.clients().connection_of_socket(room).is_some()
+        };
+        let recipients = match held {
+            Held::Connection(key) => vec![*key],
+            Held::Recipients(target) if matches!(&target.rooms[..], [room] if is_own(room)) => {
+                Vec::from_iter(self.gateway.selector().select(target, link.id()))
+            }
+            Held::Recipients(_) => return,
+        };
+        for key in recipients {
+            if self.gateway.workers().connections.belongs_to(key, link.id()) {
+                KeyHolder::new(self.gateway, key, self.now).add_made(found);
+            }
         }
     }
 }

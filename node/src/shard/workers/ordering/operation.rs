@@ -41,6 +41,12 @@ pub(crate) struct Operation {
     pub(crate) _lease: Option<Lease>,
 }
 
+impl Operation {
+    pub(super) fn is_bulk(&self) -> bool {
+        matches!(self.step, Step::Shared(Shared::Bulk(_)))
+    }
+}
+
 pub(crate) enum Step {
     /// The share is present for a join with history, which holds it until the join is complete.
     Connection(ConnKey, Action, Option<Share>),
@@ -64,6 +70,7 @@ pub(crate) enum Step {
 }
 
 /// The clients whose output waits for a routing key.
+#[derive(Clone, Debug)]
 pub(crate) enum Held {
     Connection(ConnKey),
     Recipients(Box<Target>),
@@ -105,6 +112,9 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) recipients: Recipients<'a>,
     pub(crate) sequencer: &'a Sequencer,
     pub(crate) link: LinkId,
+    /// A bulk operation of the link waits. Links pause until that is applied, and may have the replies about a routing
+    /// key behind that point, so no output can wait for a key meanwhile.
+    pub(crate) has_bulk: bool,
     pub(crate) now: Instant,
 }
 
@@ -156,7 +166,7 @@ impl World<Operation> for Snapshot<'_> {
                 !self.recipients.waits.holds_output(*key, self.now)
             }
             Step::AwaitJoin { join, .. } => join.strong_count() == 0,
-            Step::AwaitKeys { taking, .. } => taking.strong_count() == 0,
+            Step::AwaitKeys { taking, .. } => taking.strong_count() == 0 || self.has_bulk,
             Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),
             Step::Connection(..) | Step::Sync { .. } | Step::Shared(_) => true,
         }
@@ -196,6 +206,7 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         | Action::Close
         | Action::Drain
         | Action::Save { .. }
+        | Action::Departed
         | Action::Released { .. }
         | Action::Resumed { .. }
         | Action::Parked { .. }

@@ -24,6 +24,8 @@ struct Queue {
     /// The link that this one continues, whose operations run first.
     earlier: Option<LinkId>,
     scheduler: Scheduler<Operation>,
+    /// The number of bulk operations in `scheduler`.
+    bulks: usize,
 }
 
 /// Which of a link's operations may be taken.
@@ -58,7 +60,7 @@ impl Order {
         }
         self.sequencer.link(link.id(), hello.id.clone(), before.unwrap_or(hello.number));
         self.sequencer.note_lost(link.id(), hello.backlog.map_or(0, |backlog| backlog.lost));
-        self.queues.insert(link.id(), Queue { link, earlier, scheduler: Scheduler::default() });
+        self.queues.insert(link.id(), Queue { link, earlier, scheduler: Scheduler::default(), bulks: 0 });
     }
 
     pub(crate) fn unlink(&mut self, link: LinkId) {
@@ -72,7 +74,12 @@ impl Order {
     }
 
     pub(crate) fn push(&mut self, link: LinkId, operation: Operation) {
-        self.queues.entry(link).and_modify(|queue| queue.scheduler.push(operation));
+        let Some(queue) = self.queues.get_mut(&link) else { return };
+        if operation.is_bulk() {
+            queue.bulks += 1;
+            self.is_stale |= !queue.scheduler.is_empty();
+        }
+        queue.scheduler.push(operation);
     }
 
     /// Takes an operation that can run. The caller must run it before the next call.
@@ -86,12 +93,14 @@ impl Order {
         if self.queues.get(&link)?.earlier.is_some_and(|earlier| self.has_waiting(earlier)) {
             return None;
         }
-        let scheduler = &mut self.queues.get_mut(&link)?.scheduler;
-        let shard = Snapshot { recipients, sequencer: &self.sequencer, link, now };
-        match pick {
+        let Queue { scheduler, bulks, .. } = self.queues.get_mut(&link)?;
+        let shard = Snapshot { recipients, sequencer: &self.sequencer, link, has_bulk: *bulks > 0, now };
+        let operation = match pick {
             Pick::Next => scheduler.pop(&shard),
             Pick::Oldest => scheduler.pop_oldest(&shard),
-        }
+        }?;
+        *bulks -= usize::from(operation.is_bulk());
+        Some(operation)
     }
 
     /// Has a link's waiting operations examined again.

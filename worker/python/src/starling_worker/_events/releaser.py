@@ -53,6 +53,7 @@ class Releaser:
                 self._sockets.sessions.save(connection)
             else:
                 self._sockets.sessions.save_for_key(connection, frame.left)
+                connection.link.send(outgoing.departed(connection.conn))
             sockets = list(connection.sockets.values())
             if frame.optional and (running or owed or not all(socket.state for socket in sockets)):
                 connection.link.send(outgoing.released(connection.conn, kept=True))

@@ -205,6 +205,10 @@ def save(conn: int, namespace: str, state: bytes) -> bytes:
     return frame(87, u64(conn), text(namespace), blob(state))
 
 
+def departed(conn: int) -> bytes:
+    return frame(128, u64(conn))
+
+
 def released(conn: int, kept: bool) -> bytes:
     return frame(88, u64(conn), u8(kept))
 

@@ -105,6 +105,13 @@ impl LateKeys {
         self.first_rooms.get_or_insert(rooms);
     }
 
+    /// Takes the rooms that have turned out to belong to a key from the first ones.
+    pub(crate) fn drop_first_rooms(&mut self, belongs_to_key: impl Fn(&str) -> bool) {
+        if let Some(rooms) = &mut self.first_rooms {
+            rooms.retain(|(_, room)| !belongs_to_key(room));
+        }
+    }
+
     /// Whether a socket stays in this room when the connection moves to the worker of another key.
     pub(crate) fn carries(&self, namespace: &str, room: &str) -> bool {
         self.first_rooms.as_ref().is_none_or(|rooms| rooms.iter().any(|it| it.0 == namespace && it.1 == room))
