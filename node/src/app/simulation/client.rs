@@ -128,6 +128,9 @@ impl Client {
 
     /// Sends an event for a game, or a message to `room`.
     pub(super) fn play(&mut self, room: &str, ledger: &mut Ledger) {
+        if self.number == player::GUESSER {
+            self.auth["pid"] = Value::Null;
+        }
         let event = player::next_event(self.number, room, &ledger.games, &mut self.rng, ledger.now);
         self.send_for_game(&event, ledger);
     }

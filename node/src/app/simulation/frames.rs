@@ -61,6 +61,7 @@ pub(super) const TO_ONE: u8 = 115;
 pub(super) const TO_ALL: u8 = 116;
 pub(super) const HANG_UP: u8 = 117;
 pub(super) const CONTESTED: u8 = 127;
+pub(super) const DEPARTED: u8 = 128;
 
 /// A frame for a node, without its length.
 #[derive(Clone)]

@@ -8,8 +8,9 @@ use super::{
     rooms,
 };
 
-/// This client only mistypes keys. A key that a client has named while it is in a game would stay with its worker.
-const GUESSER: usize = CLIENTS - 1;
+/// This client only mistypes keys, and recovers no session. A socket keeps a mistyped key from its maker if it has rooms
+/// that may belong to the key, as all rooms of a recovered one may.
+pub(super) const GUESSER: usize = CLIENTS - 1;
 
 /// The next event of a client. A message goes to `room`.
 pub(super) fn next_event(client: usize, room: &str, games: &Games, rng: &mut Rng, now: Ms) -> Value {

@@ -71,9 +71,9 @@ impl Stays {
     }
 
     /// Begins to leave the rooms that a socket has joined, other than `kept`.
-    pub(super) fn keep_only(&mut self, socket: &str, kept: &[&str], now: Ms) {
+    pub(super) fn keep_only(&mut self, socket: &str, kept: &[String], now: Ms) {
         for stay in self.0.get_mut(socket).into_iter().flatten() {
-            if ![EVERYONE, socket].contains(&&*stay.room) && !kept.contains(&&*stay.room) {
+            if ![EVERYONE, socket].contains(&&*stay.room) && !kept.contains(&stay.room) {
                 stay.leave_called.get_or_insert(now);
             }
         }

@@ -210,6 +210,7 @@ impl Worker {
             self.open((node, now), socket, ledger);
         }
         self.links.review_submitter(&mut self.rng, now);
+        self.release(ledger);
         self.handle_timeouts(now);
     }
 
@@ -253,18 +254,24 @@ impl Worker {
         json!({"handlers": true, "presence": self.features.presence, "lingers": self.lingers})
     }
 
+    /// Ends the connections that a node has requested, if their handlers have finished.
+    fn release(&mut self, ledger: &mut Ledger) {
+        for (conn, is_for_key) in self.releasing.extract_if(.., |conn, _| !self.chat.is_handling(*conn)) {
+            let Some(connection) = self.connections.remove(&conn) else { continue };
+            self.ending.insert(conn, (ledger.now + self.rng.within(0..HANDLER_TIME), true));
+            if is_for_key && let Connection::Socket(socket) = connection {
+                self.links.send(conn.0, &Frame::new(frames::SAVE).u64(conn.1).str("/").str(&socket.claim.to_string()));
+                self.links.send(conn.0, &Frame::new(frames::DEPARTED).u64(conn.1));
+                ledger.stays.keep_only(&socket.id, &rooms::of_client(socket.client, self.features), ledger.now);
+                self.departed.insert(conn, socket);
+            }
+        }
+    }
+
     fn handle_timeouts(&mut self, now: Ms) {
         if !self.lingers && self.linger_at.is_some_and(|at| at <= now) {
             self.lingers = true;
             self.links.send_to_all(&Frame::new(frames::PROFILE).str(&self.profile().to_string()));
-        }
-        for (conn, is_for_key) in self.releasing.extract_if(.., |conn, _| !self.chat.is_handling(*conn)) {
-            let Some(connection) = self.connections.remove(&conn) else { continue };
-            self.ending.insert(conn, (now + self.rng.within(0..HANDLER_TIME), true));
-            if is_for_key && let Connection::Socket(socket) = connection {
-                self.links.send(conn.0, &Frame::new(frames::SAVE).u64(conn.1).str("/").str(&socket.claim.to_string()));
-                self.departed.insert(conn, socket);
-            }
         }
         for (conn, (_, is_released)) in self.ending.extract_if(.., |_, (at, _)| *at <= now) {
             if is_released {
@@ -380,11 +387,11 @@ impl Worker {
         ledger.faults.note_use(client, Process::Worker(self.number));
         // The middleware runs for a restored socket too.
         let restored = restored.into_iter().flat_map(|(_, rooms, _)| rooms);
-        let rooms = BTreeSet::from_iter(restored.chain(rooms::of_client(client, self.features)));
-        let rooms = Vec::from_iter(rooms.iter().map(String::as_str));
+        let rooms = Vec::from_iter(BTreeSet::from_iter(restored.chain(rooms::of_client(client, self.features))));
         if is_resumed && self.features.games {
             ledger.stays.keep_only(&id, &rooms, ledger.now);
         }
+        let rooms = Vec::from_iter(rooms.iter().map(String::as_str));
         if self.features.recover {
             reply["pid"] = URL_SAFE_NO_PAD.encode([(); 2].map(|()| self.rng.next().to_le_bytes()).concat()).into();
         }

@@ -17,7 +17,7 @@ const FIRST_REQUEST: u32 = 1 << 29;
 pub(super) struct Socket {
     pub(super) id: String,
     pub(super) claim: u64,
-    client: usize,
+    pub(super) client: usize,
     /// The number of its joins and leaves.
     changes: u32,
     /// The position and the event of each `EMIT`.
