@@ -1,7 +1,7 @@
 // `cargo xtask trial programs`: runs random sequences of Socket.IO calls ("programs") on Starling and on stock servers,
 // and compares the results. One program in twenty replaces an instance. Others have dependent calls while an instance
 // stalls, calls that race, or remove sockets from rooms during a partition or a long pause. A separate set checks
-// clients that join late under `--replay` and `--retain`.
+// clients that join late under `--replay` and `--retain`, and another compares games in memory with one stock process.
 
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -9,12 +9,15 @@ import * as fc from "fast-check";
 import { isolate } from "../../support/machines.mjs";
 import { LANGUAGES } from "../../support/service/service.mjs";
 import { Comparison } from "./comparison.mjs";
+import { compareGames, gamePrograms } from "./games.mjs";
 import { Pasts } from "./pasts.mjs";
 import { below, INSTANCES, OUTAGE_LANES } from "./values.mjs";
 
 await isolate();
 
-const options = Object.fromEntries(["language", "programs", "chains", "cuts", "pasts", "modes", "seed"].map((name) => [name, { type: "string" }]));
+const GAME_LANES = 50;
+
+const options = Object.fromEntries(["language", "programs", "chains", "cuts", "pasts", "games", "modes", "seed"].map((name) => [name, { type: "string" }]));
 const { values } = parseArgs({ options });
 const [total, seed] = [Number(values.programs ?? 1000), Number(values.seed ?? randomInt(2 ** 27))];
 const [replacing, chains, cuts] = [Math.floor(total / 20), ...[values.chains, values.cuts].map((count) => Number(count ?? Math.floor(total / 2)))];
@@ -67,9 +70,24 @@ async function searchPasts(language) {
   }
 }
 
+/** Compares programs with games. Each batch has its own servers, of which it deploys and crashes some. @param {string} language */
+async function searchGames(language) {
+  const programs = await gamePrograms(seed, Number(values.games ?? Math.floor(total / 5)));
+  for (let batch = 0; programs.length > 0; batch++) {
+    const taken = programs.splice(0, GAME_LANES);
+    const { differences, totals } = await compareGames(language, taken, batch);
+    if (differences.length > 0) {
+      process.exitCode = 1;
+      return console.error(`FAILED: ${differences.join("\n\n")}`);
+    }
+    console.log(`${language}: ${taken.length} programs with games agree; ${totals.moves} moves, ${totals.lingering} lingering games, ${totals.lost} lost in the crash`);
+  }
+}
+
 console.log(`seed ${seed}`);
 for (const language of values.language ? [values.language] : LANGUAGES) {
   await searchPasts(language);
+  await searchGames(language);
   if (total + chains + cuts === 0) continue;
   const comparison = new Comparison(language, { modes: values.modes?.split(",") });
   try {

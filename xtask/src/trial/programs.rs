@@ -29,6 +29,10 @@ pub(crate) struct Options {
     /// share each fault [default: half of --programs].
     #[arg(long)]
     pasts: Option<u32>,
+    /// Further programs whose games live in memory, on a cluster with --route-by and on one stock process [default: a
+    /// fifth of --programs].
+    #[arg(long)]
+    games: Option<u32>,
     /// The modes to compare, of keep, mesh, routed and tcp [default: keep,mesh,routed].
     #[arg(long)]
     modes: Option<String>,
