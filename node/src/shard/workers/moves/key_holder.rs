@@ -164,6 +164,9 @@ impl<'a, G: Host> KeyHolder<'a, G> {
         };
         if let Some(owned) = self.gateway.workers_mut().connections.get_mut(self.key) {
             let late = owned.late_keys_mut();
+            if role == Role::Session {
+                late.note_recovered();
+            }
             late.set_first_rooms(rooms);
             late.drop_first_rooms(|room| found.iter().any(|key| is_named_after(parse_name(room).0, &key.text)));
         }

@@ -35,7 +35,13 @@ pub(super) fn carried_rooms(gateway: &impl Host, socket: &SocketRef, rooms: &[By
 }
 
 /// Takes a connection's sockets out of the rooms that stay behind, before their `disconnect` handlers send to those.
+///
+/// A recovered socket carries no room. It leaves them only at its admission, so that it misses nothing in those that the
+/// new worker's middleware joins again.
 pub(crate) fn leave_old_rooms(gateway: &mut impl Host, key: ConnKey, now: Instant) {
+    if gateway.workers().connections.get(key).and_then(|it| it.late_keys()).is_some_and(|late| late.is_recovered()) {
+        return;
+    }
     for socket in gateway.clients().sockets_of(key) {
         let mut rooms = rooms_of(gateway, &socket);
         let carried = carried_rooms(gateway, &socket, &rooms);

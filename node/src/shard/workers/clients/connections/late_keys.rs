@@ -56,6 +56,8 @@ pub(crate) struct LateKeys {
     /// The rooms from before the first key of an event, each with its namespace. Only these move with the connection,
     /// because the later ones belong to what its worker has in memory.
     first_rooms: Option<Vec<(ByteString, ByteString)>>,
+    /// Its first key is that of a recovered session, whose first rooms are unknown.
+    is_recovered: bool,
     /// The connection's input waits while a task looks for the worker of a key.
     is_waiting: bool,
     last_move: Option<LastMove>,
@@ -103,6 +105,14 @@ impl LateKeys {
     /// Only the first call counts.
     pub(crate) fn set_first_rooms(&mut self, rooms: Vec<(ByteString, ByteString)>) {
         self.first_rooms.get_or_insert(rooms);
+    }
+
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.is_recovered
+    }
+
+    pub(crate) fn note_recovered(&mut self) {
+        self.is_recovered |= self.first_rooms.is_none();
     }
 
     /// Takes the rooms that have turned out to belong to a key from the first ones.
