@@ -68,6 +68,8 @@ pub(crate) enum Trial {
     Scaling(scripts::Scaling),
     /// Measure what a broadcast costs on 1, 3 and 12 instances: over QUIC, over TCP links, and on stock with Redis.
     Routing(scripts::Routing),
+    /// Measure what a second process gives a game in memory, and what its rules, moves and keys cost.
+    Games,
     /// Measure real applications and connects under `starling start`, beside stock servers.
     Costs(scripts::Costs),
     /// Measure an awaited join, the Python emitter and a read of history, beside stock servers with Redis.
@@ -138,6 +140,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             scripts::run("tests/workers/replay/memory.mjs", options)
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
+        Trial::Games => install::worker_js().and_then(|_| scripts::run("bench/games.mjs", &())),
         Trial::Routing(options) => scripts::routing(options),
         Trial::Scaling(options) => {
             install::balancers().and_then(|_| scripts::run_on_machines("bench/scaling.mjs", options))
