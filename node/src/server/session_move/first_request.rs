@@ -117,8 +117,9 @@ impl FirstRequest {
         }
         // The application may keep per-user state in this instance's memory, which a move would lose. That is ruled out
         // if its middleware has loaded a web session: the move then requires the other instance to load the same one,
-        // which proves that they share a session store.
-        let may_rely_on_instance = is_cautious && acceptance.is_some() && !self.findings.session;
+        // which proves that they share a session store. It is also ruled out if sockets move to their keys anyway.
+        let is_portable = self.findings.session || settings.config.workers.has_late_keys();
+        let may_rely_on_instance = is_cautious && acceptance.is_some() && !is_portable;
         if node.move_policy.is_paused(clock::now()) {
             return Err(RelayCause::Identity);
         }

@@ -6,7 +6,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream};
-use http::{Response, Uri, header, request};
+use http::{HeaderMap, Method, Response, Uri, header, request};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::{Body as _, Frame};
 
@@ -55,7 +55,11 @@ impl RequestKeys {
         let text = if is_read { peek(body, REQUEST_BYTES_MAX).await } else { String::new() };
         let matches = rules.in_request(&head.uri, &head.headers, &text);
         context.workers.routing().activity().count(&matches);
-        RequestKeys { keys: matches.iter().map(|found| found.key).collect(), is_websocket, read_path }
+        let mut keys = Vec::from_iter(matches.iter().map(|found| found.key));
+        if keys.is_empty() && context.workers.links().iter().any(|link| link.lingers()) {
+            keys.extend(key_of_page(rules, head));
+        }
+        RequestKeys { keys, is_websocket, read_path }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -93,6 +97,15 @@ impl RequestKeys {
         }
         join_all(matches.iter().map(|found| key_task::take(shard, link, found.key))).await;
     }
+}
+
+/// The key in the URL of the page that requests a script or another file. If a lingering worker has sent that page, only
+/// its version has those files. A link to another page leads to the new version.
+fn key_of_page(rules: Rules<'_>, head: &request::Parts) -> Option<RouteKey> {
+    let is_page = head.headers.get(header::ACCEPT).is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
+    let referer = head.headers.get(header::REFERER).filter(|_| head.method == Method::GET && !is_page)?;
+    let page = Uri::try_from(referer.as_bytes()).ok()?;
+    rules.in_request(&page, &HeaderMap::new(), "").first().map(|found| found.key)
 }
 
 /// Returns the text of a whole body, which stays readable. It is empty if the body is too large, or breaks off.
