@@ -5,7 +5,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `command`, `verdict`, `decode` | The frames that a worker sends, and their decoder |
+//! | `command`, `verdict`, `handover_reply`, `decode` | The frames that a worker sends, and their decoder |
 //! | `event` | Encodes the frames that a node sends |
 //! | `envelope` | The frames that tunnel a worker's links to other nodes through its own node |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
@@ -32,6 +32,7 @@
 //! | `room_types` | Keeps the room named by the number 7 apart from the room named by the string "7" |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
+//! | `key_hints` | Which worker had each key last |
 //! | `recorder` | Watches the tabs of `starling check` |
 //! | `census` | Which workers have those keys, on all nodes |
 //! | `memberships` | Counts the sockets in the application's rooms |
@@ -57,7 +58,9 @@ pub(crate) mod event;
 pub(crate) mod exception;
 pub(crate) mod external;
 mod fields;
+pub(crate) mod handover_reply;
 pub(crate) mod journal;
+pub(crate) mod key_hints;
 pub(crate) mod link;
 pub(crate) mod losses;
 pub(crate) mod memberships;

@@ -97,7 +97,7 @@ impl Summary {
         }
         lines.extend(self.workers.iter().filter_map(|it| Some(it.lingering?.describe(&it.id))));
         lines.extend(self.workers.iter().filter_map(|it| Some(keys_line(&it.id, it.keys?))));
-        lines.extend(self.routing.iter().flat_map(RoutingReport::lines).map(|line| printable(line).to_string()));
+        lines.extend(self.routing.iter().flat_map(RoutingReport::lines).map(printable));
         lines.extend(self.instances.iter().map(Instance::line));
         lines.extend(self.transport_lines());
         if self.held + self.moved > 0 {

@@ -12,7 +12,7 @@ use super::{
     workers::{
         clients::{
             claims::{Candidate, Mode, Outcome},
-            connections::Role,
+            key_role::Role,
         },
         host::{Host as _, KeyJob},
         moves::{audit, handover, key_holder::KeyHolder, router::Router},

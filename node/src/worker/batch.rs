@@ -19,10 +19,11 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::{
     ConnId,
     census::{Census, Holdings},
-    command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, HandoverReply, Publish, Range, Target},
+    command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, Publish, Range, Target},
     event::Event,
     exception::Exception,
     external::Addressees,
+    handover_reply::HandoverReply,
     link::{Link, LinkId},
     memberships::Memberships,
     room_index::Wildcard,

@@ -8,9 +8,10 @@ use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
-    ConnId, VacateId,
+    ConnId,
     causes::Stamp,
     envelope::Envelope,
+    handover_reply::HandoverReply,
     journal::{self, Park},
     losses::RoomRecord,
     packet::Packet,
@@ -18,7 +19,6 @@ use super::{
     reports::Report,
     room_types::{RoomType, Types},
     rooms,
-    route::RouteKey,
     timings::Timings,
     user::User,
     verdict::Verdict,
@@ -150,27 +150,6 @@ pub(crate) struct Handled {
     pub(crate) event: u64,
     pub(crate) user: ByteString,
     pub(crate) succeeded: bool,
-}
-
-/// A reply in a trial or in the handover of a key. It does not wait for the worker's earlier operations.
-#[derive(Debug)]
-pub(crate) enum HandoverReply {
-    Tried { conn: ConnId, accepted: bool },
-    Claimed { conn: ConnId, key: RouteKey, granted: bool },
-    Vacated { request: VacateId, highest: u64 },
-    Kept { request: VacateId },
-    Contested { request: VacateId },
-}
-
-impl HandoverReply {
-    pub(crate) fn shard(&self) -> usize {
-        match self {
-            HandoverReply::Tried { conn, .. } | HandoverReply::Claimed { conn, .. } => conn.shard(),
-            HandoverReply::Vacated { request, .. }
-            | HandoverReply::Kept { request }
-            | HandoverReply::Contested { request } => request.shard(),
-        }
-    }
 }
 
 /// A request to remove or replace one stored message.

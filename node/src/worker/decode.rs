@@ -16,11 +16,12 @@ use serde::Deserialize;
 use super::{
     ProtocolError, VacateId,
     command::{
-        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Handled, HandoverReply, Hello, Publish,
-        Query, QueryKind, Target,
+        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Handled, Hello, Publish, Query, QueryKind,
+        Target,
     },
     envelope::Envelope,
     fields::{FieldError, Fields},
+    handover_reply::HandoverReply,
     journal::Park,
     packet::{Kind, Packet},
     reports::Report,

@@ -37,7 +37,8 @@ pub(crate) enum Event<'a> {
     Error(&'a str),
     Restore(ConnId, &'a Restore<'a>),
     Release { conn: ConnId, timeout: Duration, optional: bool },
-    ReleaseForKey { conn: ConnId, timeout: Duration, left: &'a [ByteString] },
+    ReleaseForKey { conn: ConnId, timeout: Duration },
+    LeftBehind(ConnId, &'a [ByteString]),
     Evict { request: u32, namespace: &'a str, socket: &'a str, claim: u64 },
     Moved { conn: ConnId, pending: bool, ended: &'a [ByteString], reason: &'a str },
     Claim { conn: ConnId, key: RouteKey, namespace: &'a str },
@@ -124,7 +125,8 @@ impl Event<'_> {
                 .bytes(state)
                 .packet(connect),
             Event::Release { conn, timeout, optional } => frame.kind(20).u64(conn.0).millis(timeout).flag(optional),
-            Event::ReleaseForKey { conn, timeout, left } => frame.kind(51).u64(conn.0).millis(timeout).names(left),
+            Event::ReleaseForKey { conn, timeout } => frame.kind(51).u64(conn.0).millis(timeout),
+            Event::LeftBehind(conn, names) => frame.kind(53).u64(conn.0).names(names),
             Event::Evict { request, namespace, socket, claim } => {
                 frame.kind(21).u32(request).str(namespace).str(socket).u64(claim)
             }

@@ -21,6 +21,7 @@ use super::{
     event::Event,
     external::External,
     journal::Journal,
+    key_hints::Hints,
     link::{Link, LinkId},
     pacing::Pacing,
     page_rooms::PageRooms,
@@ -66,6 +67,7 @@ pub(crate) struct Registry {
     emitted: Inbox,
     reconnects: Reconnects,
     routing: Routing,
+    key_hints: Hints,
     recorder: OnceLock<Arc<Recorder>>,
     pacing: Pacing,
     admissions: Totals,
@@ -182,6 +184,10 @@ impl Registry {
 
     pub(crate) fn routing(&self) -> &Routing {
         &self.routing
+    }
+
+    pub(crate) fn key_hints(&self) -> &Hints {
+        &self.key_hints
     }
 
     /// `None` outside `starling check`.

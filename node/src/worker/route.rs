@@ -3,13 +3,11 @@
 //! | Module | Job |
 //! |---|---|
 //! | `rules` | Finds the keys in requests, packets and responses |
-//! | `hints` | Which worker had each key last |
 //! | `expected` | The clients that reconnect after a refused move |
 //! | `activity` | The matches, moves and faults that `starling status` shows |
 
 pub(crate) mod activity;
 pub(crate) mod expected;
-pub(crate) mod hints;
 pub(crate) mod rules;
 
 use std::{
@@ -21,7 +19,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use self::{activity::Activity, expected::Expected, hints::Hints};
+use self::{activity::Activity, expected::Expected};
 
 /// The node warns that `workers.route_by` may be wrong if this many of its first handshakes all lack a routing key. A
 /// single one proves little, because it may come from a page that needs no key, such as a lobby.
@@ -34,17 +32,12 @@ pub(crate) const LOOKUP: &str = "lookup";
 /// A node's state for `workers.route_by`.
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
-    hints: Hints,
     expected: Expected,
     activity: Activity,
     key_check: KeyCheck,
 }
 
 impl Routing {
-    pub(crate) fn hints(&self) -> &Hints {
-        &self.hints
-    }
-
     pub(crate) fn expected(&self) -> &Expected {
         &self.expected
     }
@@ -70,6 +63,10 @@ impl RouteKey {
     /// Reads a key as it is displayed.
     pub(crate) fn parse(text: &str) -> Option<RouteKey> {
         NonZeroU64::new(u64::from_str_radix(text, 16).ok()?).map(RouteKey)
+    }
+
+    pub(super) fn bits(self) -> u64 {
+        self.0.get()
     }
 
     /// A hash of the key and a worker's id.

@@ -21,6 +21,8 @@ for (const language of ["Node.js", "asyncio"]) {
       await games.linked(3);
       for (const instance of [0, 1]) assert.equal((await join(await games.player(instance), old.game)).pid, old.pid);
       assert.equal((await games.request(1, `/games/${old.game}`)).pid, old.pid);
+      const fromPage = (accept) => games.pid(1, { accept, referer: `${games.instances[1].url}/games/${old.game}` });
+      assert.deepEqual([await fromPage("*/*"), await fromPage("text/html")], [old.pid, other.pid]);
       const game = newGame();
       const { pid } = await join(waiting, game);
       assert.notEqual(pid, old.pid);
@@ -43,7 +45,7 @@ for (const language of ["Node.js", "asyncio"]) {
       guest.io.engine.close();
       await once(guest, "connect");
       assert.ok(guest.recovered);
-      assert.deepEqual(await ask(guest, "state"), { pid, moves: ["e4"], user: null, rooms: [`game:${game}`] });
+      assert.deepEqual(await ask(guest, "state"), { pid, game, moves: ["e4"], user: null, rooms: [`game:${game}`] });
     });
 
     test("the resumed sockets of a game meet in one process", async (t) => {
@@ -60,12 +62,30 @@ for (const language of ["Node.js", "asyncio"]) {
         const states = await Promise.all(players.map((socket) => ask(socket, "state")));
         const late = await join(await games.player(1), game);
         assert.notEqual(late.pid, pid);
-        assert.deepEqual(states, [late, late].map((state, index) => ({ ...state, moves: states[index].moves })));
+        for (const state of states) assert.deepEqual([state.pid, state.rooms], [late.pid, late.rooms]);
         assert.deepEqual(players.flatMap(({ disconnects }) => disconnects), []);
       }
     });
   });
 }
+
+test("a session moves to the instance that gets its WebSocket, so that it depends on no third one", async (t) => {
+  const games = await started(t, "Node.js");
+  const path = "/socket.io/?EIO=4&transport=";
+  const { sid } = JSON.parse((await (await fetch(`${games.instances[0].url}${path}polling`)).text()).slice(1));
+  const socket = new WebSocket(`${games.instances[1].url}${path}websocket&sid=${sid}`);
+  t.after(() => socket.close());
+  await once(socket, "open");
+  assert.match(await games.metrics(1), /^starling_sessions_moved_total 1/m);
+});
+
+test("a game without a Socket.IO room keeps its key when another process makes the same", async (t) => {
+  const games = await started(t, "Node.js");
+  const hosts = [await games.player(0), await games.player(1)];
+  for (const host of hosts) await once(host.emit("reserve", "1"), "created");
+  assert.equal((await games.request(1, "/games/1")).pid, (await ask(hosts[0], "state")).pid);
+  assert.match((await games.status()).output, /two workers have had the same key/);
+});
 
 test("a socket that uses two games in turn is slowed down and reported, and loses nothing", async (t) => {
   const games = await started(t, "Node.js");
@@ -75,6 +95,5 @@ test("a socket that uses two games in turn is slowed down and reported, and lose
   const replies = await Promise.all(turns.map(({ game }) => join(socket, game)));
   assert.deepEqual(replies.map(({ pid }) => pid), turns.map(({ pid }) => pid));
   assert.match((await games.status()).output, /a socket moves back and forth/);
-  const metrics = await (await fetch(`${games.instances[0].admin[1]}/metrics`)).text();
-  assert.match(metrics, /^starling_worker_key_moves_delayed_total [1-9]/m);
+  assert.match(await games.metrics(0), /^starling_worker_key_moves_delayed_total [1-9]/m);
 });

@@ -17,6 +17,7 @@ export const SERVERS = {
 };
 const RULES = [
   "event:join[0].game",
+  "event:watch[0].game",
   "event:guess[0]",
   "emit:created[0].pin",
   "ack:open[0]",
@@ -85,6 +86,15 @@ export class Games {
     const isJson = body && !(body instanceof URLSearchParams);
     const content = isJson ? { body: JSON.stringify(body), headers: { "content-type": "application/json" } } : { body };
     return (await fetch(this.instances[instance].url + path, body && { method: "POST", ...content })).json();
+  }
+
+  /** The process that gets a request whose URL has no key. */
+  async pid(instance, headers) {
+    return (await fetch(`${this.instances[instance].url}/pid`, { headers })).json();
+  }
+
+  async metrics(instance) {
+    return (await fetch(`${this.instances[instance].admin[1]}/metrics`)).text();
   }
 
   status() {

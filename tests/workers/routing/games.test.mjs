@@ -95,7 +95,14 @@ for (const [language, command] of Object.entries(SERVERS)) {
       const socket = await games.player(1);
       await ask(socket, "signIn", "ada");
       for (const { game, pid } of [near, far, near])
-        assert.deepEqual(await join(socket, game), { pid, moves: [], user: "ada", rooms: [`game:${game}`, "user:ada"] });
+        assert.deepEqual(await join(socket, game), { pid, game, moves: [], user: "ada", rooms: [`game:${game}`, "user:ada"] });
+    });
+
+    test("a socket that makes a game and names another at once does not bring the new PIN along", async () => {
+      const { game, pid } = await games.hosted(0);
+      const socket = await games.player(1);
+      socket.emit("create", newGame()).emit("watch", { game });
+      assert.deepEqual(await ask(socket, "state"), { pid, moves: null, user: null, rooms: [], game: null });
     });
 
     test("status shows the keys, the matches and the moves, and no problem", async () => {
@@ -103,7 +110,7 @@ for (const [language, command] of Object.entries(SERVERS)) {
       assert.equal(code, 0, output);
       assert.match(output, /keys of .*: \d+ open/);
       assert.match(output, /rule ack:open\[0\]: 1 match/);
-      assert.match(output, /moves to a key's worker: \d+ done, 0 refused, 0 failed; 2 room\(s\) dropped/);
+      assert.match(output, /moves to a key's worker: \d+ done, 0 refused, 0 failed; 3 room\(s\) dropped/);
     });
 
     test("a ticket that works once is not accepted twice, and a client with a new one returns to its game", async () => {

@@ -392,6 +392,8 @@ export class Worker implements Starling {
         return connection.verify(frame.namespace, frame.id, frame.packet);
       case "release":
         return void this.#releaser.release(connection, frame).catch(rethrow);
+      case "leftBehind":
+        return this.#sessions.noteLeftBehind(connection, frame.names);
       case "pong":
         for (const socket of connection.sockets) this.#sessions.held.confirm(socket);
         return connection.pong();

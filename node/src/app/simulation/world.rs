@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    fn apply(&mut self, incident: Incident, until: Ms) {
+    fn note_fault(&mut self, incident: Incident, until: Ms) {
         if let Some(node) = incident.node() {
             self.ledger.faults.insert(Process::Node(node), until);
         }
@@ -190,6 +190,10 @@ impl World {
             self.keys_are_exclusive = false;
             self.ledger.games.allow_splits(true);
         }
+    }
+
+    fn apply(&mut self, incident: Incident, until: Ms) {
+        self.note_fault(incident, until);
         match incident {
             Incident::Linger { worker } => self.linger(worker, until),
             Incident::EndLingering => self.end_lingering(until),

@@ -36,7 +36,7 @@ use crate::{
             missed::{ClaimedSession, Entries, Replay},
         },
         workers::{
-            clients::{connections::Role, sessions::Taken},
+            clients::{key_role::Role, sessions::Taken},
             recovery::{
                 journals,
                 reporting::{self, Search},

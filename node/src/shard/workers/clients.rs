@@ -10,12 +10,14 @@
 //! | `reconnects` | Which sockets belong to a client that has reconnected |
 //! | `resume` | The connections that move between workers |
 //! | `claims` | The connections that wait until no other worker has their key of `workers.route_by` |
+//! | `key_role` | Where such a key comes from |
 //! | `recent_takes` | The keys that workers have just made, or have failed to get |
 //! | `sessions` | The sessions that the cluster holds for the workers' sockets |
 
 pub(crate) mod claims;
 pub(crate) mod connections;
 pub(crate) mod handshakes;
+pub(crate) mod key_role;
 pub(super) mod peers;
 pub(super) mod recent_leaves;
 pub(super) mod recent_takes;

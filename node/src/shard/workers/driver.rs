@@ -33,7 +33,8 @@ use crate::{
     worker::{
         ConnId,
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
-        command::{Action, HandoverReply},
+        command::Action,
+        handover_reply::HandoverReply,
         link::{Link, LinkId},
         verdict::Verdict,
     },
@@ -203,7 +204,7 @@ impl<'a, G: Host> Driver<'a, G> {
             HandoverReply::Contested { request } => claims.handle_contested(link, request),
             HandoverReply::Vacated { request, highest } => claims.handle_vacated(link, request, highest),
             HandoverReply::Tried { conn, accepted } => {
-                Balancer::new(self.gateway, self.now).handle_tried(link, conn, accepted)
+                Balancer::new(self.gateway, self.now).handle_tried(link, conn, accepted);
             }
         }
     }

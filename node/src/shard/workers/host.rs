@@ -15,7 +15,7 @@ use protocol::{
 };
 
 use super::{
-    clients::{connections::Role, handshakes::Handshaker},
+    clients::{handshakes::Handshaker, key_role::Role},
     delivery::{Delivery, selection::Selector},
     ordering::{
         operation::{Held, Recipients},

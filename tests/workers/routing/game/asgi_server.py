@@ -58,7 +58,10 @@ class Game(socketio.AsyncNamespace):
     async def on_state(self, sid):
         session = await self.get_session(sid)
         rooms = sorted(room for room in self.rooms(sid) if room != sid)
-        return {**view(session.get("game")), "user": session.get("user"), "rooms": rooms}
+        return {**view(session.get("game")), "game": session.get("game"), "user": session.get("user"), "rooms": rooms}
+
+    async def on_watch(self, _sid, _data):
+        pass
 
     async def on_signIn(self, sid, user):
         async with self.session(sid) as session:
@@ -97,6 +100,7 @@ for name in ("/", "/other"):
 routes = [
     Route("/games", create, methods=["POST"]),
     Route("/games/{id}", show),
+    Route("/pid", lambda _: JSONResponse(os.getpid())),
     Route("/peek", peek, methods=["POST"]),
     WebSocketRoute("/games/{id}", watch),
 ]

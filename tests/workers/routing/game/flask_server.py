@@ -49,7 +49,10 @@ class Game(Namespace):
 
     def on_state(self):
         joined = sorted(room for room in rooms() if room != request.sid)
-        return {**view(session.get("game")), "user": session.get("user"), "rooms": joined}
+        return {**view(session.get("game")), "game": session.get("game"), "user": session.get("user"), "rooms": joined}
+
+    def on_watch(self, _data):
+        pass
 
     def on_signIn(self, user):
         session["user"] = user

@@ -14,6 +14,7 @@ const view = (game) => ({ pid, moves: games.get(String(game)) ?? null });
 
 app.post("/games", ({ body }, response) => games.set(body.id, []) && response.json({ id: body.id, pid }));
 app.get("/games/:id", ({ params }, response) => response.json(view(params.id)));
+app.get("/pid", (_, response) => response.json(pid));
 app.post("/peek", ({ body }, response) => response.json(view(body.game)));
 
 const plain = new WebSocketServer({ noServer: true });
@@ -36,9 +37,10 @@ for (const namespace of [io, io.of("/other")]) {
     };
     const state = () => {
       const rooms = [...socket.rooms].filter((room) => room !== socket.id).sort();
-      return { ...view(socket.data.game), user: socket.data.user ?? null, rooms };
+      return { ...view(socket.data.game), game: socket.data.game ?? null, user: socket.data.user ?? null, rooms };
     };
     socket.on("state", (ack) => ack(state()));
+    socket.on("watch", () => {});
     socket.on("signIn", (user, ack) => {
       socket.data.user = user;
       socket.join(`user:${user}`);
@@ -60,6 +62,7 @@ for (const namespace of [io, io.of("/other")]) {
       enter(pin);
       ack(pin);
     });
+    socket.on("reserve", (pin) => socket.emit("created", { pin }));
     socket.on("move", (move) => {
       games.get(socket.data.game).push(move);
       namespace.to(`game:${socket.data.game}`).emit("said", move);

@@ -4,6 +4,7 @@
 
 import { types } from "node:util";
 import type { Socket } from "socket.io";
+import { type Connection, connectionOf } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { OwnProperties } from "./own_properties.js";
 import { decodeState, encodeState, type State } from "./state.js";
@@ -26,6 +27,7 @@ export class Assignments {
   readonly #first = new WeakMap<Socket, Snapshot>();
   /** For each object in a snapshot, whether several sockets refer to it. Its changes are then none of theirs. */
   readonly #isShared = new WeakMap<object, boolean>();
+  readonly #leftBehind = new WeakMap<Connection, ReadonlySet<string>>();
   readonly #reported = new Set<string>();
 
   constructor(own: OwnProperties, report: Report) {
@@ -33,25 +35,34 @@ export class Assignments {
     this.#report = report;
   }
 
-  /** Records a socket as its `connection` event has left it, and repeats the assignments of its previous worker. */
+  /** Records the keys and rooms that have stayed with the previous worker of a connection. */
+  noteLeftBehind(connection: Connection, names: readonly string[]): void {
+    this.#leftBehind.set(connection, new Set(names.map(folded)));
+  }
+
+  /**
+   * Records a socket as its `connection` event has left it. Then repeats the assignments of its previous worker, except
+   * those that refer to what has stayed there.
+   */
   connected(socket: Socket, assigned: Assigned = []): void {
     this.#first.set(socket, this.#snapshot(this.#fieldsOf(socket), 1));
+    const names = this.#leftBehind.get(connectionOf(socket)) ?? new Set<string>();
     for (const { path, value } of assigned) {
       const target = path.slice(0, -1).reduce<unknown>(fieldOf, socket);
       const name = path.at(-1);
       if (typeof target !== "object" || !target || name === undefined) continue;
-      if (value === undefined) Reflect.deleteProperty(target, name);
-      else Reflect.defineProperty(target, name, { ...PLAIN_FIELD, value: decodeState(value).data });
+      const decoded = value === undefined ? undefined : decodeState(value);
+      if (!decoded) Reflect.deleteProperty(target, name);
+      else if (!mentions(decoded.data, names)) Reflect.defineProperty(target, name, { ...PLAIN_FIELD, value: decoded.data });
     }
   }
 
-  /** The assignments since then, without the values that contain any of the names in `left`. */
-  of(socket: Socket, left: readonly string[]): Assigned {
-    const names = new Set(left.map(folded));
+  /** The assignments since the `connection` event. */
+  of(socket: Socket): Assigned {
     const assigned: Assigned = [];
     for (const { path, fields, name } of this.#changes(this.#first.get(socket) ?? new Map(), this.#fieldsOf(socket), [])) {
       const value = fields.has(name) ? this.#encode(path, fields.get(name)) : undefined;
-      if (!fields.has(name) || (value && !mentions(decodeState(value).data, names))) assigned.push({ path, value });
+      if (!fields.has(name) || value) assigned.push({ path, value });
     }
     return assigned;
   }

@@ -35,7 +35,7 @@ export class Releaser {
   }
 
   /** Waits for the connection's handlers. If they take longer than `timeout`, an optional move is declined. */
-  async release(connection: Connection, { timeout, optional, left }: Release): Promise<void> {
+  async release(connection: Connection, { timeout, optional, forKey }: Release): Promise<void> {
     const { saver, held } = this.#sessions;
     const { link, conn, work } = connection;
     const acksUntil = performance.now() + CLIENT_ACKS_MS;
@@ -46,8 +46,8 @@ export class Releaser {
     const canMove = () => finished && connection.sockets.every((socket) => saver.encode(socket) !== "");
     if (optional && !canMove()) return link.send(frames.released(conn, true));
     const release = work.begin("release");
-    this.departures.add(connection, !left, (socket) => held.deferPark(socket, () => saver.encode(socket)));
-    if (left) this.#leaveForKey(connection, left);
+    this.departures.add(connection, !forKey, (socket) => held.deferPark(socket, () => saver.encode(socket)));
+    if (forKey) this.#leaveForKey(connection);
     else this.abandon(connection);
     // Otherwise what they store could overwrite what the next worker's `connection` handlers store.
     await work.idle({ handler: HANDLER_MS }, DISCONNECT_HANDLERS_MS);
@@ -73,8 +73,8 @@ export class Releaser {
    * For this worker's application, the sockets end as if their client had left. Its later calls must not reach their
    * successors: a timer that waits for the join, for example, is cleared only in the next worker.
    */
-  #leaveForKey(connection: Connection, left: readonly string[]): void {
-    for (const socket of connection.sockets) if (socket.connected) this.#sessions.saveForKey(socket, left);
+  #leaveForKey(connection: Connection): void {
+    for (const socket of connection.sockets) if (socket.connected) this.#sessions.saveForKey(socket);
     connection.link.send(frames.departed(connection.conn));
     connection.released = "key";
     this.#remove(connection, "transport close");

@@ -200,9 +200,13 @@ export class Sessions {
     this.#restoredRooms.get(socket)?.delete(room);
   }
 
-  /** Sends the state of a socket that leaves for the worker of a routing key. `left` has what stays behind. */
-  saveForKey(socket: Socket, left: readonly string[]): void {
-    this.saver.saveForKey(socket, this.#assignments.of(socket, left));
+  /** Sends the state of a socket that leaves for the worker of a routing key. */
+  saveForKey(socket: Socket): void {
+    this.saver.saveForKey(socket, this.#assignments.of(socket));
+  }
+
+  noteLeftBehind(connection: Connection, names: readonly string[]): void {
+    this.#assignments.noteLeftBehind(connection, names);
   }
 
   /** Ends a socket and its connection, and keeps its session. */

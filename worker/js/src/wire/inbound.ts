@@ -122,8 +122,8 @@ export interface Release {
   conn: number;
   timeout: number;
   optional: boolean;
-  /** Present for a move to the worker of a routing key: the keys and rooms that stay behind. */
-  left?: string[];
+  /** Whether the connection moves to the worker of a routing key. */
+  forKey?: boolean;
 }
 
 /** The outcome of a move, for the worker that has released the connection. */
@@ -161,6 +161,7 @@ export type ConnectionFrame =
   | Release
   | { kind: "data"; conn: number; packet: Packet; size: number }
   | { kind: "upgraded" | "pong" | "drained"; conn: number }
+  | { kind: "leftBehind"; conn: number; names: string[] }
   | { kind: "cause"; conn: number; cause: string }
   | { kind: "closed"; conn: number; reason: string }
   | { kind: "joined" | "left"; conn: number; namespace: string; rooms: string[] }
@@ -305,9 +306,11 @@ function decodeFields(r: Reader): NodeFrame {
     case 50:
       return { kind: "removals", removals: r.list(() => ({ sender: r.sender(), position: r.u64() })) };
     case 51:
-      return { kind: "release", conn: r.u64(), timeout: r.u32(), optional: false, left: r.strings() };
+      return { kind: "release", conn: r.u64(), timeout: r.u32(), optional: false, forKey: true };
     case 52:
       return { kind: "unclaim", conn: r.u64(), key: r.str() };
+    case 53:
+      return { kind: "leftBehind", conn: r.u64(), names: r.strings() };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

@@ -14,14 +14,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytestring::ByteString;
 use protocol::{engine::session::CloseReason, socketio::Packet};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 use self::reasons::is_caused_by_node;
 pub(crate) use self::{
-    late_keys::Role,
     owned::{Ending, Owned},
     reasons::reason_text,
 };
@@ -191,9 +189,9 @@ impl Connections {
         self.begin_release(key, |conn| Event::Release { conn, timeout, optional }, now);
     }
 
-    /// The same for a move to the worker of a key. `left` has the keys and rooms that stay behind.
-    pub(crate) fn release_for_key(&mut self, key: ConnKey, timeout: Duration, left: &[ByteString], now: Instant) {
-        self.begin_release(key, |conn| Event::ReleaseForKey { conn, timeout, left }, now);
+    /// The same for a move to the worker of a key.
+    pub(crate) fn release_for_key(&mut self, key: ConnKey, timeout: Duration, now: Instant) {
+        self.begin_release(key, |conn| Event::ReleaseForKey { conn, timeout }, now);
     }
 
     fn begin_release<'a>(&mut self, key: ConnKey, request: impl FnOnce(ConnId) -> Event<'a>, now: Instant) {

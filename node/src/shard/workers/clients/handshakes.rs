@@ -142,7 +142,7 @@ impl<'a> Handshaker<'a> {
         let links = peers.links().map(Arc::as_ref);
         let preferred = match wanted {
             Wanted::Any => None,
-            Wanted::Key(route, _) => peers.candidate(*route, self.env.context.workers.routing().hints(), None),
+            Wanted::Key(route, _) => peers.candidate(*route, self.env.context.workers.key_hints(), None),
             Wanted::Worker(id) => (links.clone().find(|link| link.hello().id == *id && link.takes_clients()))
                 .map(|link| Candidate { link: link.id(), has_grant: false }),
         };

@@ -14,9 +14,10 @@ use crate::{
     metrics::{Direction, Metrics},
     worker::{
         census::Census,
+        key_hints::Hints,
         link::{Link, LinkId},
         rendezvous,
-        route::{RouteKey, hints::Hints},
+        route::RouteKey,
     },
 };
 

@@ -44,7 +44,7 @@ const OTHER_WORKER: &str =
 pub(crate) fn run_granted(gateway: &mut impl Host, now: Instant) {
     while let Some(ended) = next_ended(gateway, now) {
         if let Some(key) = ended.key {
-            let hints = gateway.env().context.workers.routing().hints();
+            let hints = gateway.env().context.workers.key_hints();
             match ended.outcome {
                 Outcome::Granted | Outcome::Forced => hints.insert(key, ended.link.id()),
                 Outcome::Elsewhere(_) | Outcome::Lapsed | Outcome::Unreachable => hints.remove(key, ended.link.id()),
@@ -82,7 +82,7 @@ pub(crate) fn choose(
 ) -> Option<(Arc<Link>, Mode)> {
     let peers = &gateway.workers().peers;
     let lead = lead.filter(|lead| peers.get(lead.link).is_some_and(|link| link.takes_clients()));
-    let candidate = lead.or_else(|| peers.candidate(key, gateway.env().context.workers.routing().hints(), present))?;
+    let candidate = lead.or_else(|| peers.candidate(key, gateway.env().context.workers.key_hints(), present))?;
     Some((peers.get(candidate.link)?.clone(), candidate.mode()))
 }
 

@@ -19,10 +19,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::KeyMove,
     shard::workers::{
-        clients::{
-            claims::Candidate,
-            connections::{Owned, Role},
-        },
+        clients::{claims::Candidate, connections::Owned, key_role::Role},
         host::Host,
         sockets::{
             closing::{close, close_gracefully},
@@ -69,20 +66,25 @@ impl<'a, G: Host> KeyHolder<'a, G> {
         if found.is_empty() {
             return;
         }
-        // The client's next event may have begun a move already. The new key's rooms then stay behind too.
+        // The client's next event may have begun a move already. The new keys and their rooms then stay behind too.
         self.note_first_rooms(found, Role::Event);
+        key_moves::leave_behind(self.gateway, self.key, found.iter().map(|it| &*it.text));
         if self.settled().is_some() {
             for found in found.iter().rev() {
                 self.add(found, Role::Event);
             }
+            if let Some(owned) = self.gateway.workers_mut().connections.get_mut(self.key) {
+                owned.late_keys_mut().note_made_key();
+            }
         }
     }
 
-    /// Takes a key from the connection if that has led it into no room, as after a mistyped PIN.
+    /// Takes a key from the connection if its client has only named that and is in no room for it, as after a mistyped PIN.
     pub(crate) fn give_up(&mut self, route: RouteKey) {
         let Some(owned) = self.settled().filter(|owned| owned.has_key(route)) else { return };
         let is_late = owned.late_keys().is_some_and(|late| late.has_first_rooms());
-        if !(if is_late { self.later_rooms() } else { all_rooms(self.gateway, self.key) }).is_empty() {
+        let rooms = if is_late { self.later_rooms() } else { all_rooms(self.gateway, self.key) };
+        if !rooms.is_empty() || owned.late_keys().is_some_and(|late| late.has_made_key()) {
             return;
         }
         if !is_late && owned.route == Some(route) {
@@ -122,23 +124,22 @@ impl<'a, G: Host> KeyHolder<'a, G> {
     }
 
     fn begin_move(&mut self, worker: &Link, found: &Match<'_>, role: Role) {
-        let later_rooms = self.later_rooms();
         let has_sockets = self.gateway.clients().get(self.key).is_some_and(|it| !it.sockets.is_empty());
         let connections = &mut self.gateway.workers_mut().connections;
         let Some(owned) = connections.get_mut(self.key) else { return };
-        let rooms = later_rooms.iter().map(|(_, room)| ByteString::from(parse_name(room).0));
-        let left = Vec::from_iter(owned.late_keys_mut().texts().cloned().chain(rooms));
+        let old_keys = Vec::from_iter(owned.late_keys_mut().texts().cloned());
         let from = owned.route.take();
         let alternates = owned.late_keys_mut().note_move(from, found.key, self.now);
         owned.add_key(found, true);
         if has_sockets {
-            connections.release_for_key(self.key, RELEASE_TIME, &left, self.now);
+            connections.release_for_key(self.key, RELEASE_TIME, self.now);
         } else {
             Mover::new(self.gateway, self.now).redirect(self.key);
         }
         if let Some(plan) = self.gateway.workers_mut().connections.moves_mut().plan_mut(self.key) {
             plan.keeper = Some(Candidate { link: worker.id(), has_grant: true });
             plan.for_key = Some(role);
+            plan.left_behind = old_keys;
         }
         if role == Role::Session {
             self.note_first_rooms(&[], role);
@@ -193,8 +194,10 @@ impl<'a, G: Host> KeyHolder<'a, G> {
 
 /// Whether a room's name is a key, alone or beside a separator, as in `game:7`.
 pub(super) fn is_named_after(room: &str, key: &str) -> bool {
+    let room = room.to_lowercase();
+    let key = key.trim().to_lowercase();
     let is_apart = |neighbour: Option<char>| !neighbour.is_some_and(char::is_alphanumeric);
     let is_whole =
         |(at, _)| is_apart(room[..at].chars().next_back()) && is_apart(room[at + key.len()..].chars().next());
-    !key.is_empty() && room.match_indices(key).any(is_whole)
+    !key.is_empty() && room.match_indices(&key).any(is_whole)
 }

@@ -1,6 +1,6 @@
 //! What sets a move to the worker of a key apart from a resume: the rooms that it carries, and how a failure is handled.
 
-use std::{collections::HashSet, time::Instant};
+use std::time::Instant;
 
 use bytestring::ByteString;
 
@@ -12,14 +12,33 @@ use crate::{
     shard::{
         socket_ref::SocketRef,
         workers::{
-            clients::connections::Role,
+            clients::key_role::Role,
             host::Host,
             sockets::{admission::rooms_of, changes::Changes},
         },
     },
     trace::Cause,
-    worker::{command::Change, route::activity::Fault},
+    worker::{command::Change, event::Event, room_types::parse_name, route::activity::Fault},
 };
+
+/// The most names that a move leaves behind, and the length of each.
+const NAMES_MAX: usize = 1_024;
+const NAME_BYTES_MAX: usize = 256;
+
+/// Records keys or rooms that stay with the old worker of a moving connection.
+pub(super) fn leave_behind<'a>(gateway: &mut impl Host, key: ConnKey, names: impl Iterator<Item = &'a str>) {
+    let Some(plan) = gateway.workers_mut().connections.moves_mut().plan_mut(key) else { return };
+    let free = NAMES_MAX.saturating_sub(plan.left_behind.len());
+    plan.left_behind.extend(names.filter(|name| name.len() <= NAME_BYTES_MAX).take(free).map(ByteString::from));
+}
+
+/// Sends those names to the new worker, which then leaves out the carried values that refer to them.
+pub(super) fn send_left_behind(gateway: &impl Host, key: ConnKey) {
+    let connections = &gateway.workers().connections;
+    if let Some(plan) = connections.moves().plan(key).filter(|plan| plan.for_key.is_some()) {
+        connections.notify(key, |conn| Event::LeftBehind(conn, &plan.left_behind));
+    }
+}
 
 /// Those of a moving socket's `rooms` that it stays in.
 pub(super) fn carried_rooms(gateway: &impl Host, socket: &SocketRef, rooms: &[ByteString]) -> Vec<ByteString> {
@@ -39,15 +58,16 @@ pub(super) fn carried_rooms(gateway: &impl Host, socket: &SocketRef, rooms: &[By
 /// A recovered socket carries no room. It leaves them only at its admission, so that it misses nothing in those that the
 /// new worker's middleware joins again.
 pub(crate) fn leave_old_rooms(gateway: &mut impl Host, key: ConnKey, now: Instant) {
-    if gateway.workers().connections.get(key).and_then(|it| it.late_keys()).is_some_and(|late| late.is_recovered()) {
-        return;
-    }
     for socket in gateway.clients().sockets_of(key) {
+        let Some(late) = gateway.workers().connections.get(key).and_then(|it| it.late_keys()) else { return };
+        let is_recovered = late.is_recovered();
         let mut rooms = rooms_of(gateway, &socket);
-        let carried = carried_rooms(gateway, &socket, &rooms);
-        let carried: HashSet<&ByteString> = carried.iter().collect();
-        rooms.retain(|room| !carried.contains(room));
-        Changes::new(gateway, &socket, now).apply(&Change::Leave(rooms), &[]);
+        rooms.retain(|room| !late.carries(&socket.namespace, room));
+        leave_behind(gateway, key, rooms.iter().map(|room| parse_name(room).0));
+        if !is_recovered {
+            gateway.env().context.metrics.worker_key_rooms_dropped.inc_by(rooms.len() as u64);
+            Changes::new(gateway, &socket, now).apply(&Change::Leave(rooms), &[]);
+        }
     }
 }
 

@@ -235,7 +235,7 @@ impl<G: Host> Mover<'_, G> {
             None => return None,
             Some(link) if link.is_silent() || link.is_congested() => return None,
             Some(link) if !sockets.is_empty() && !link.hello().resume && plan.for_key.is_none() => {
-                self.fail(key, WorkerMove::Timeout)
+                self.fail(key, WorkerMove::Timeout);
             }
             Some(_) if route.is_some_and(|route| self.is_divided(key, route)) => {
                 close(self.gateway, key, CloseReason::Rebalanced, self.now);
@@ -304,6 +304,7 @@ impl<G: Host> Mover<'_, G> {
 
     fn restore(&mut self, key: ConnKey) {
         self.gateway.workers_mut().connections.moves_mut().set(key, Phase::Restoring, self.now);
+        key_moves::send_left_behind(self.gateway, key);
         let sockets = self.gateway.clients().sockets_of(key);
         for socket in &sockets {
             let rooms = rooms_of(self.gateway, socket);

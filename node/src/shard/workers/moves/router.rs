@@ -16,7 +16,7 @@ use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     shard::workers::{
-        clients::connections::{Owned, Role},
+        clients::{connections::Owned, key_role::Role},
         host::{Host, KeyJob},
         ordering::operation::{Held, Step},
     },

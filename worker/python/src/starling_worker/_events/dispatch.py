@@ -30,6 +30,7 @@ from .._wire.incoming import (
     Disconnected,
     Evict,
     KeyFrame,
+    LeftBehind,
     Membership,
     Moved,
     Open,
@@ -112,6 +113,8 @@ class Dispatcher:
             return self._enqueue(connection, frame)
         elif isinstance(frame, Upgraded):
             connection.upgraded = True
+        elif isinstance(frame, LeftBehind):
+            connection.left_behind = frame.names
         elif isinstance(frame, Cause):
             connection.has_cause = True
         elif isinstance(frame, Pong):

@@ -49,10 +49,10 @@ class Releaser:
             connection.release = None
             if connection.ended:
                 return
-            if frame.left is None:
+            if not frame.for_key:
                 self._sockets.sessions.save(connection)
             else:
-                self._sockets.sessions.save_for_key(connection, frame.left)
+                self._sockets.sessions.save_for_key(connection)
                 connection.link.send(outgoing.departed(connection.conn))
             sockets = list(connection.sockets.values())
             if frame.optional and (running or owed or not all(socket.state for socket in sockets)):
@@ -62,7 +62,7 @@ class Releaser:
                 lost = "the ack of a handler that is still running" if running else "a callback that awaits its ack"
                 self._notices.count(f"A connection moved to another worker, which loses {lost}")
             connection.released = True
-            connection.has_left_for_key = frame.left is not None
+            connection.has_left_for_key = frame.for_key
             connection.snapshot = self._snapshot(connection)
         released_sids.set(frozenset(socket.sid for socket in sockets))
         # After a move for a key, the sockets end for this worker's application as if their client had left.

@@ -25,17 +25,20 @@ class Assignments:
         self._notices = Notices()
 
     def note_connected(self, socket: Socket, assigned: Assigned) -> None:
-        """Records a socket as its connect handler has left it, and repeats the assignments of its previous worker."""
+        """Records a socket as its connect handler has left it.
+
+        Then repeats the assignments of its previous worker, except those that refer to what has stayed there.
+        """
+        names = {_folded(name) for name in socket.connection.left_behind}
         socket.first_values = {place: _encoded(value) for place, value in self._values(socket).items()}
         for table, name, *value in assigned:
-            if value:
-                self._table(socket, table)[name] = value[0]
-            else:
+            if not value:
                 self._table(socket, table).pop(name, None)
+            elif not _mentions(value, names):
+                self._table(socket, table)[name] = value[0]
 
-    def of(self, socket: Socket, left: Collection[str]) -> Assigned:
-        """The assignments since then, without the values that contain any of the names in `left`."""
-        names = {_folded(name) for name in left}
+    def of(self, socket: Socket) -> Assigned:
+        """The assignments since the connect handler."""
         first = socket.first_values or {}
         values = self._values(socket)
         assigned: Assigned = [[*place] for place in first if place not in values]
@@ -44,8 +47,8 @@ class Assignments:
             if place in first and first[place] == encoded:
                 continue
             if encoded is None:
-                self._warn(f"{place[1]!r} in the {place[0]} does not move to the worker of its key: it is no plain data")
-            elif not _mentions(value, names):
+                self._warn(f"{place[1]!r} in the {place[0]} is no plain data, so it does not move to another worker")
+            else:
                 assigned.append([*place, value])
         return assigned
 

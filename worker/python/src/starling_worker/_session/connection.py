@@ -187,6 +187,8 @@ class Connection:
     """Set while the connect handler of a resumed or recovered socket runs."""
     assigned: list[list[Any]] | None = None
     """What events have assigned on the previous worker, while a socket that has moved for a routing key connects."""
+    left_behind: Sequence[str] = ()
+    """The keys and rooms that have stayed with that worker."""
     saved_identity: Identity | None = None
     """The user in the saved state of the socket that is being resumed or recovered."""
     declined: bool = False

@@ -1,6 +1,6 @@
 """Keeps each socket's session saved on its node, and restores it for a resumed or recovered socket."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Any
 
 from .._base.identity import Identity
@@ -105,11 +105,11 @@ class Sessions:
                 self._assignments.note_connected(socket, connection.assigned or [])
         connection.assigned = None
 
-    def save_for_key(self, connection: Connection, left: Collection[str]) -> None:
-        """Sends the states for a move to the worker of a routing key. `left` has the keys and rooms that stay behind."""
+    def save_for_key(self, connection: Connection) -> None:
+        """Sends the states for a move to the worker of a routing key."""
         for socket in connection.sockets.values():
             if socket.admission is Admission.DONE:
-                moving = self._describe(socket) | {"assigned": self._assignments.of(socket, left)}
+                moving = self._describe(socket) | {"assigned": self._assignments.of(socket)}
                 # The session may be recovered from this state, if the client is lost during the move.
                 whole = socket.recoverable and self._encode(moving | self._values(socket))
                 state = whole or self._encode(moving)
@@ -161,6 +161,7 @@ class Sessions:
         claim: int | None = frame.claim or saved.get("claim")
         if claim is not None and not connection.link.recovers:
             raise ValueError("it is recoverable, and this worker does not have the option recover")
+        connection.assigned = None
         connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
         if "assigned" in saved and not frame.recovers:
             connection.assigned = saved["assigned"]

@@ -69,8 +69,13 @@ class Release(NamedTuple):
     conn: int
     timeout_ms: int
     optional: bool
-    left: Sequence[str] | None = None
-    """Present for a move to the worker of a routing key: the keys and rooms that stay behind."""
+    for_key: bool = False
+    """Whether the connection moves to the worker of a routing key."""
+
+
+class LeftBehind(NamedTuple):
+    conn: int
+    names: Sequence[str]
 
 
 class Moved(NamedTuple):
@@ -206,7 +211,19 @@ class Ended(NamedTuple):
 # The frames that this instance's node sends about a link that it tunnels to another node.
 Envelope = Dialed | FromOne | Silence | Ended
 ConnectionFrame = (
-    Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
+    Open
+    | Data
+    | Restore
+    | Verify
+    | Release
+    | LeftBehind
+    | Moved
+    | Pong
+    | Upgraded
+    | Cause
+    | Closed
+    | Membership
+    | Disconnected
 )
 KeyFrame = Claim | Unclaim | Vacate | Grant
 LinkFrame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Probe | Removals
@@ -252,8 +269,9 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     44: lambda r, _: Ended(r.u32(), r.u8(), r.text()),
     46: lambda _, __: Probe(),
     50: lambda r, _: Removals(r.items(lambda: (r.u64(), r.u64()))),
-    51: lambda r, _: Release(r.u64(), r.u32(), optional=False, left=r.items(r.text)),
+    51: lambda r, _: Release(r.u64(), r.u32(), optional=False, for_key=True),
     52: lambda r, _: Unclaim(r.u64(), r.text()),
+    53: lambda r, _: LeftBehind(r.u64(), r.items(r.text)),
 }
 
 # RELAYED, ADMITTED and DROPPED serve features that python-socketio does not have. PING only keeps the link alive.

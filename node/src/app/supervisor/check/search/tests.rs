@@ -1,3 +1,5 @@
+//! Tests of the search for rules.
+
 use std::collections::HashMap;
 
 use http::{HeaderMap, Uri};

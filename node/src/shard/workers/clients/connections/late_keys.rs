@@ -21,18 +21,6 @@ const SERIES_GAP: Duration = Duration::from_secs(10);
 const SERIES_FREE_MOVES: u32 = 10;
 const MOVE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Where a connection's key comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Auth,
-    /// An event of the client or of its worker. It outranks the keys of the handshake and of `auth`.
-    Event,
-    /// The event's key that a recovered session has had.
-    Session,
-    /// A second key in a packet. It goes to the connection's worker only if no other has it.
-    Further,
-}
-
 struct PendingAck {
     namespace: ByteString,
     id: u64,
@@ -53,6 +41,8 @@ struct LastMove {
 pub(crate) struct LateKeys {
     /// Oldest first, each with its text if that is known.
     keys: Vec<(RouteKey, ByteString)>,
+    /// Its worker has made one of those for it.
+    has_made_key: bool,
     /// The rooms from before the first key of an event, each with its namespace. Only these move with the connection,
     /// because the later ones belong to what its worker has in memory.
     first_rooms: Option<Vec<(ByteString, ByteString)>>,
@@ -84,6 +74,14 @@ impl LateKeys {
 
     pub(crate) fn retain(&mut self, keep: impl Fn(RouteKey) -> bool) {
         self.keys.retain(|(key, _)| keep(*key));
+    }
+
+    pub(crate) fn has_made_key(&self) -> bool {
+        self.has_made_key
+    }
+
+    pub(crate) fn note_made_key(&mut self) {
+        self.has_made_key = true;
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -140,6 +138,7 @@ impl LateKeys {
         let count = last.map_or(1, |last| last.count.saturating_add(1));
         self.last_move = Some(LastMove { at: now, from, count, is_return });
         self.keys.clear();
+        self.has_made_key = false;
         is_return && last.is_some_and(|last| last.is_return)
     }
 }

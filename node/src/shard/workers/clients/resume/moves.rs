@@ -9,7 +9,7 @@ use bytestring::ByteString;
 
 use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
-    shard::workers::clients::{claims::Candidate, connections::Role},
+    shard::workers::clients::{claims::Candidate, key_role::Role},
     worker::link::LinkId,
 };
 
@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) diversions: u32,
     /// Set if the connection moves because of a key in one of its packets.
     pub(crate) for_key: Option<Role>,
+    /// The texts of the keys, and the names of the rooms, that stay behind in such a move.
+    pub(crate) left_behind: Vec<ByteString>,
 }
 
 struct Move {

@@ -7,8 +7,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::RouteKey;
-use crate::worker::link::LinkId;
+use super::{link::LinkId, route::RouteKey};
 
 /// A key has one slot, and replaces the key that was there.
 const SLOTS: usize = 1 << 18;
@@ -35,10 +34,10 @@ impl Hints {
 
     fn slot(&self, key: RouteKey) -> &AtomicU64 {
         let slots = self.0.get_or_init(|| std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect());
-        &slots[usize::try_from(key.0.get() % SLOTS as u64).unwrap_or(0)]
+        &slots[usize::try_from(key.bits() % SLOTS as u64).unwrap_or(0)]
     }
 }
 
 fn entry(key: RouteKey, link: LinkId) -> u64 {
-    (key.0.get() & !LINK_BITS) | (link.0 & LINK_BITS)
+    (key.bits() & !LINK_BITS) | (link.0 & LINK_BITS)
 }
