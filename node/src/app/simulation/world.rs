@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    fn note_fault(&mut self, incident: Incident, until: Ms) {
+    fn note_incident(&mut self, incident: Incident, until: Ms) {
         if let Some(node) = incident.node() {
             self.ledger.faults.insert(Process::Node(node), until);
         }
@@ -193,7 +193,7 @@ impl World {
     }
 
     fn apply(&mut self, incident: Incident, until: Ms) {
-        self.note_fault(incident, until);
+        self.note_incident(incident, until);
         match incident {
             Incident::Linger { worker } => self.linger(worker, until),
             Incident::EndLingering => self.end_lingering(until),
