@@ -1,11 +1,13 @@
 // `cargo xtask trial games`: what a second process gives a game in memory, and what its routing rules cost.
 //
-// The sides of a comparison run at once, and get their work in alternating slices.
+// It needs root, for a memory cgroup. The sides of a comparison run at once, and get their work in alternating
+// slices.
 
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import WebSocket from "ws";
+import { Container } from "../tests/support/container.mjs";
 import { cpuMs, descendants } from "../tests/support/usage.mjs";
 import { Application } from "../tests/workers/start/harness.mjs";
 import { median } from "./statistics.mjs";
@@ -23,13 +25,13 @@ const together = (count, make) => Promise.all(Array.from({ length: count }, (_, 
 const spread = (values, digits = 2) =>
   `${median(values).toFixed(digits)} (${Math.min(...values).toFixed(digits)} to ${Math.max(...values).toFixed(digits)})`;
 
-/** Without `workers`, it is a stock server. @type {(workers?: number, rules?: string[]) => Promise<Application>} */
-async function serve(workers, rules = RULES) {
+/** Without `workers`, it is a stock server. @type {(workers?: number, rules?: string[], launcher?: string[]) => Promise<Application>} */
+async function serve(workers, rules = RULES, launcher = []) {
   const app = await Application.create();
   app.write("server.js", readFileSync(new URL("games_application.cjs", import.meta.url)));
   if (workers) {
     const flags = rules.flatMap((rule) => ["--route-by", rule]);
-    await app.start(["--workers", workers, ...flags, "node", "server.js"]).serving(workers);
+    await app.start(["--workers", workers, ...flags, "node", "server.js"], {}, { launcher }).serving(workers);
   } else {
     app.spawn([process.execPath, "server.js"], { PORT: app.port });
     await app.until(() => fetch(`${app.url}/socket.io/`).catch(() => false));
@@ -81,6 +83,9 @@ async function secondProcess() {
   console.log(`moves a second on a stock server: ${spread(rates[0], 0)}`);
   for (const side of [1, 2])
     console.log(`on ${side} process(es): ${spread(rates[side].map((rate, round) => rate / rates[0][round]))} times that`);
+  const times = descendants(apps[2].child.pid).map(cpuMs);
+  const total = times.reduce((sum, ms) => sum + ms);
+  console.log(`the two processes' shares of their CPU time: ${times.map((ms) => (ms / total).toFixed(2)).join(", ")}`);
   await Promise.all(apps.map((app) => app.kill()));
 }
 
@@ -113,24 +118,21 @@ async function moveTime() {
   const app = await serve(2);
   const game = randomUUID();
   const host = await timedJoin(await player(app), game);
-  const times = { moved: [], stayed: [] };
+  const times = { "with a new key": [], "with a move": [] };
   for (let count = 0; count < 600; count++) {
     const ask = await player(app);
     const first = await timedJoin(ask, randomUUID());
-    times[first.pid === host.pid ? "stayed" : "moved"].push((await timedJoin(ask, game)).ms);
+    const second = await timedJoin(ask, game);
+    times["with a new key"].push(first.ms);
+    if (first.pid !== host.pid) times["with a move"].push(second.ms);
   }
-  for (const [kind, values] of Object.entries(times)) console.log(`${values.length} joins that ${kind}: ${spread(values)} ms`);
+  for (const [kind, values] of Object.entries(times)) console.log(`${values.length} joins ${kind}: ${spread(values)} ms`);
   await app.kill();
 }
 
-/** The proportional set size of the node and its processes, in MiB. @param {Application} app */
-function memory({ child }) {
-  const kibibytes = (pid) => Number(/^Pss:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/smaps_rollup`, "utf8"))[1]);
-  return Math.round([child.pid, ...descendants(child.pid)].reduce((sum, pid) => sum + kibibytes(pid), 0) / 1024);
-}
-
 async function manyKeys() {
-  const apps = [await serve(2), await serve(2)];
+  const containers = [new Container(256), new Container(256)];
+  const apps = await Promise.all(containers.map(({ launcher }) => serve(1, RULES, launcher)));
   const players = await Promise.all(apps.map((app) => together(50, () => player(app))));
   const name = (side, count, key) =>
     Promise.all(players[side].map(async (ask, index) => {
@@ -139,12 +141,16 @@ async function manyKeys() {
   // The second side repeats 1,000 keys, so that both have done the same work before they are compared.
   await name(0, KEYS, () => randomUUID());
   await name(1, KEYS, (index, done) => `${index} ${done % 20}`);
-  console.log(`memory of an instance with two processes: ${memory(apps[0])} MiB with ${KEYS} keys, ${memory(apps[1])} MiB with 1000`);
+  for (const [side, container] of containers.entries()) {
+    const keys = /keys of .*: (.*)/.exec((await apps[side].command(["status", ...apps[side].admin])).output)?.[1];
+    console.log(`in 256 MiB, with keys (${keys}): ${Math.round(container.used() / 2 ** 20)} MiB in use, and ${container.kills()} kills`);
+  }
   const times = apps.map(() => /** @type {number[]} */ ([]));
   for (let count = 0; count < 1000; count++)
     for (const side of [0, 1]) times[side].push((await timedJoin(players[side][count % 50], randomUUID())).ms);
   console.log(`a join with a new key: ${median(times[0]).toFixed(2)} ms and ${median(times[1]).toFixed(2)} ms`);
   await Promise.all(apps.map((app) => app.kill()));
+  await Promise.all(containers.map((container) => container.remove()));
 }
 
 for (const part of [secondProcess, eventCost, moveTime, manyKeys]) await part();
