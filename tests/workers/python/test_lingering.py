@@ -54,7 +54,7 @@ async def test_open_games_stay_with_the_old_process(clients: Clients, tmp_path: 
         assert all(player.connected for player in first)
 
         await asyncio.gather(*(player.disconnect() for player in first))
-        await until(lambda: has_load(0, 4))
+        await until(lambda: has_load(0, 0))
         returned, replies = await play("open")
         assert replies == {(old, 2)}
         _, ((new, _),) = await play("new")
