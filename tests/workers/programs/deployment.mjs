@@ -83,7 +83,7 @@ export class Deployment {
     this.#slots = await Promise.all(instances.map((instance) => this.#admit(instance)));
     await this.#service.healthy();
     await this.#awaitSubscriptions();
-    if (this.name === "routed") await this.#findKeys();
+    if (this.name === "routed") await this.#placeKeys();
   }
 
   /** The instance to which a user connects in order to reach the process of `slot`. @param {number} slot @param {number} user */
@@ -244,11 +244,11 @@ export class Deployment {
     return { instance, control };
   }
 
-  async #findKeys() {
-    const { instance } = this.#slots[0];
-    for (let key = 0; Object.keys(this.#keys).length < INSTANCES; key++) {
+  /** A key stays with the process of the instance that has first seen it. */
+  async #placeKeys() {
+    for (const [key, { instance }] of this.#slots.entries()) {
       const socket = await instance.connect({ namespace: "/control", transports: ["websocket"], query: { key }, timeout: WAIT_MS });
-      this.#keys[await socket.emitWithAck("slot")] ??= String(key);
+      this.#keys[await socket.emitWithAck("slot")] = String(key);
       socket.disconnect();
     }
   }
