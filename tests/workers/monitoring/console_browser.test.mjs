@@ -89,9 +89,9 @@ test("the console marks replayed events, and warns of a configured name only if 
 test("with routing rules it shows their matches, each worker's keys, and a socket's move", async (context) => {
   const app = await Application.create(context);
   app.write("server.js", server(`io.on("connection", (socket) => socket.on("join", (game, ack) => ack(process.pid, socket.join(game))));`));
-  await app.start(["--workers", "2", "--route-by", "event:join[0]", "--route-by", `emit:${MARKUP}[0]`, "node", "server.js"]).serving();
-  const [ann, bob] = [app.client(), app.client()];
-  const first = await ann.emitWithAck("join", "chess");
+  await app.start(["--workers", "2", "--route-by", "event:join[0]", "--route-by", `emit:${MARKUP}[0]`, "node", "server.js"]).serving(2);
+  const first = await app.client().emitWithAck("join", "chess");
+  const bob = app.client();
   assert.notEqual(await bob.emitWithAck("join", "go"), first);
   assert.equal(await bob.emitWithAck("join", "chess"), first);
 
