@@ -83,7 +83,8 @@ async function secondProcess() {
   console.log(`moves a second on a stock server: ${spread(rates[0], 0)}`);
   for (const side of [1, 2])
     console.log(`on ${side} process(es): ${spread(rates[side].map((rate, round) => rate / rates[0][round]))} times that`);
-  const times = descendants(apps[2].child.pid).map(cpuMs);
+  // The other descendants only start the two.
+  const times = descendants(apps[2].child.pid).map(cpuMs).toSorted((a, b) => b - a).slice(0, 2);
   const total = times.reduce((sum, ms) => sum + ms);
   console.log(`the two processes' shares of their CPU time: ${times.map((ms) => (ms / total).toFixed(2)).join(", ")}`);
   await Promise.all(apps.map((app) => app.kill()));
