@@ -37,7 +37,8 @@ impl Gateway {
                 return self.close_after_input(key, reason, now);
             }
         };
-        let (connections, many_reads) = (&self.workers.connections, self.pending.has_many_reads(key));
+        let connections = &self.workers.connections;
+        let many_reads = self.pending.has_many_reads(key);
         if connections.is_moving(key) {
             connection.limiter.exempt_backlog();
             // The move may be waiting for a handler that waits for this ack.
